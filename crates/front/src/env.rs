@@ -20,6 +20,7 @@ pub(crate) struct Env {
     /// The time of the last [`crate::Event::Moment`], widened to 64 bits so that it does not wrap.
     pub(crate) now_us: u64,
     pub(crate) pause: crate::pause::Pause,
+    pub(crate) starvation: crate::starvation::Starvation,
     /// The wall clock and the monotonic microseconds of the last [`crate::Event::Clocks`].
     pub(crate) wall: UnixMillis,
     pub(crate) clocks_us: u64,

@@ -16,7 +16,7 @@
 //! | `backend` | delivery: to the groups here, or over links |
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | the known state of the process and the cluster |
 //! | `request`, `outcome`, `division`, `ranges`, `settings` | values |
-//! | `statistics`, `pause`, `pacer`, `config` | counts and start-up settings |
+//! | `statistics`, `pause`, `starvation`, `pacer`, `config` | counts and start-up settings |
 //! | `staleness` | the setting `local-reads` |
 //! | `policy` | the settings of eviction, and lists by database |
 //! | `event`, `receipt`, `limits`, `bugs`, `proof`, `merge`, `info` | basic types and helpers |
@@ -70,6 +70,7 @@ mod search;
 mod sentinel;
 mod settings;
 mod staleness;
+mod starvation;
 mod statistics;
 pub mod status;
 mod users;

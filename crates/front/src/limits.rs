@@ -420,6 +420,15 @@ pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;
 /// node that is busy for a shorter time sends none.
 pub(crate) const PAUSE_REPORT_TICKS: u64 = 20;
 
+/// A node whose event loop misses this many ticks in a row is short of CPU time, and tells its peers.
+pub(crate) const STARVED_TICKS: u64 = 10;
+
+/// It may then be silent for so many times the missed ticks, since its next turns may be longer still.
+pub(crate) const STARVED_SILENCE_FACTOR: u64 = 10;
+
+/// The limit of that silence. It delays the replacement of a node that fails meanwhile.
+pub(crate) const STARVED_SILENCE_TICKS_MAX: u64 = 200;
+
 /// The longest that busy shards may postpone request deadlines, as a multiple of `request-work-limit`. If
 /// that setting is below its default, the default is used.
 pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;

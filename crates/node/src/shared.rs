@@ -73,7 +73,7 @@ impl Shared {
             schedule: Schedule {
                 storing_until_tick: 0,
                 staged_tick: None,
-                // The node's start count is the prefix, so the numbers are unique across restarts.
+                // The node's start count is the prefix, so a restart repeats no number of this directory.
                 last_number: log.incarnation() * 1_000_000_000,
             },
             eviction: Eviction::default(),

@@ -301,6 +301,12 @@ impl Front {
         self.cx.env.pause.of_nodes()
     }
 
+    /// Returns the other nodes that are short of CPU time, and for how many ticks each may be silent.
+    #[must_use]
+    pub fn starved_nodes(&self) -> &BTreeMap<NodeId, u64> {
+        &self.cx.env.starvation.of_nodes
+    }
+
     /// Updates the Raft groups that this node leads, and reports them to the connected front ends.
     pub fn set_led(&mut self, led: Vec<Led>) {
         self.links.set_led(&mut self.cx, led);

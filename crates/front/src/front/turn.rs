@@ -310,8 +310,18 @@ impl Front {
 
     fn tick(&mut self) {
         self.cx.env.now_tick += 1;
-        if let Some(stall) = links::tick_pause(&mut self.cx) {
+        if let Some(stall) = links::tick_pause(&mut self.cx)
+            && !self.cx.env.is_router()
+        {
             self.pubsub.announce_pause(stall);
+        }
+        let env = &mut self.cx.env;
+        // The previous release would pass the announcement to its subscribers.
+        if let Some(ticks) = env.starvation.tick(env.now_us / 1000 / env.config.tick_ms)
+            && !env.is_router()
+            && env.level >= kvorum_kv::LEVEL_MAX
+        {
+            self.pubsub.announce_starvation(ticks);
         }
         // Recount the bytes of partly received replies, since a broken connection to a node discards some.
         self.cx.clients.memory.passing_bytes = self.cx.dispatcher.remote.arriving_bytes();

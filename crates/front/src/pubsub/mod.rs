@@ -95,6 +95,7 @@ const WANTS_COUNTS: &[u8] = b"__kvorum__:wants-listeners";
 const LEASED_COUNTS: &[u8] = b"__kvorum__:leased-listeners";
 const COUNTS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
 const LARGE_REQUEST: &[u8] = b"__kvorum__:large-request";
+const STARVED: &[u8] = b"__kvorum__:starved";
 /// The internal channels of the streams, and those of the control messages within them.
 const BATCH: &[u8] = b"__kvorum__:batch";
 const STATUS: &[u8] = b"__kvorum__:status";
@@ -102,12 +103,13 @@ const GAP: &[u8] = b"gap";
 const SUCCESSION: &[u8] = b"succession";
 const FLUSH: &[u8] = b"flush";
 const FLUSHED: &[u8] = b"flushed";
-const INTERNAL: [&[u8]; 12] = [
+const INTERNAL: [&[u8]; 13] = [
     BATCH,
     STATUS,
     LEASED_COUNTS,
     COUNTS_ACKNOWLEDGED,
     LARGE_REQUEST,
+    STARVED,
     COUNTS,
     WANTS_COUNTS,
     WANTS_KEY_EVENTS,
@@ -509,6 +511,7 @@ impl PubSub {
             LARGE_REQUEST => {
                 cx.env.pause.receive_node_pause(from.node, ticks(), true);
             }
+            STARVED => cx.env.starvation.receive(from.node, ticks()),
             LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS => {}
             _ => {
                 let item = Item::unnumbered(Class::Published, message.clone());
@@ -598,6 +601,10 @@ impl PubSub {
             self.for_peers
                 .push(Message::new(channel, &(ticks as u32).to_le_bytes()));
         }
+    }
+
+    pub(crate) fn announce_starvation(&mut self, ticks: u64) {
+        (self.for_peers).push(Message::new(STARVED, &(ticks as u32).to_le_bytes()));
     }
 
     pub(crate) fn send_sentinel_hello(&mut self, text: &str) {

@@ -1,4 +1,4 @@
-//! Tracks which nodes a large request stalls, and extends the time for which they may be silent.
+//! Tracks which nodes a large request or a lack of CPU time stalls, and lets them be silent for longer.
 //!
 //! A node announces that it is busy ([`kvorum_front::Stall`]). But a follower cannot do so in time:
 //!
@@ -19,7 +19,7 @@ use super::Env;
 use crate::limits::GRACE_ELECTIONS;
 use crate::peers::Peers;
 
-/// The expected pause, in ticks, of each node whose event loop is or will soon be blocked by a huge request.
+/// The expected pause, in ticks, of each node whose event loop is or will soon be blocked.
 #[derive(Default, Debug)]
 pub(crate) struct Stalls {
     own_ticks: u64,
@@ -37,6 +37,9 @@ impl Env {
         let announced = front.stalls();
         for (node, stall) in announced.iter() {
             note(*node, stall.ticks);
+        }
+        for (node, ticks) in front.starved_nodes() {
+            note(*node, *ticks);
         }
         if (announced.values()).any(|stall| stall.large_request_ticks > 0) {
             for (group, shard) in &self.topology.shards {
