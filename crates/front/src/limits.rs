@@ -324,6 +324,12 @@ pub(crate) const UNLOGGED_READS_MIN: usize = 4;
 /// If one took longer, the shard that runs it would start to resend its requests to other shards.
 pub(crate) const BURST_WINDOW_TICKS: usize = 15;
 
+/// The cost of shared bursts of one kind that may always be in flight.
+pub(crate) const BURST_WINDOW_COST_MIN: usize = BURST_COST_MAX / 2;
+
+/// The same for scripts, unless a node is far away. They borrow values, which is far more work for each byte.
+pub(crate) const SCRIPT_WINDOW_COST_MIN: usize = 32 << 10;
+
 /// The most ticks for which the next multi-client batch is held back while the previous one is in flight.
 pub const SHARED_BURST_TICKS: u64 = 3;
 
@@ -363,8 +369,12 @@ pub(crate) const STOPPED_KEYS_MAX: usize = 64;
 /// shards has needed such a burst. Then they try a batch again.
 pub(crate) const STOPPED_KEYS_TICKS: u64 = 100;
 
-/// A shard stays the home of a front end's epochs for so many ticks after a burst has last used it.
-pub(crate) const EPOCH_HOME_TICKS: u64 = 100;
+/// A shard stays the common home of a front end's bursts for so many ticks after one has last used it.
+pub(crate) const COMMON_HOME_TICKS: u64 = 100;
+
+/// Under overload, the commands of a client that has closed its connection wait for room for so many ticks.
+/// Then they are dropped. A client that has closed only its sending side gets `TRYAGAIN`.
+pub const ABANDONED_TICKS: u64 = 100;
 
 /// Ticks for which a command over shards waits for a slot that is about to move, or for a stalled shard. Then
 /// it goes alone.
@@ -400,8 +410,8 @@ pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 8;
 /// The number of recent scripts that are examined to decide whether clients contend for keys.
 pub(crate) const CONTENDED_SCRIPTS_SEEN: usize = 32;
 
-/// For this many ticks after clients' scripts used the same keys, all front ends run their batches of scripts
-/// at the same shard, so that those batches do not wait for each other's locks.
+/// For this many ticks after clients' scripts used the same keys, they share bursts and a common home, so
+/// that they do not wait for each other's locks.
 pub(crate) const CONTENDED_TICKS: u64 = 200;
 
 /// Sets when a slot is hot: if more than 1/N of a multi-shard batch's commands use it, N being this number.

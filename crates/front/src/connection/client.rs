@@ -107,6 +107,8 @@ pub(crate) struct Client {
     pub(super) pending: Pending,
     /// True if the client sends no more. It is closed once all its requests are answered.
     pub(crate) has_ended: bool,
+    /// True if the client itself has ended its input, and not this process, as at a shutdown.
+    pub(crate) is_half_closed: bool,
     /// True if the server is closing the connection, as for CLIENT KILL.
     pub(crate) is_killed: bool,
     /// True if the client has more unread output than `client-output-buffer-limit` allows.

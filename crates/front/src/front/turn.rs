@@ -65,7 +65,7 @@ impl Front {
             Event::Closed { conn } => self.closed(conn),
             Event::Ended { conn } => {
                 if let Some(client) = self.cx.clients.touch(conn) {
-                    client.has_ended = true;
+                    (client.has_ended, client.is_half_closed) = (true, true);
                     // A client that half-closes has usually left. Unblock it, or it might pop an element that
                     // is then lost.
                     self.blocking.end_wait(&mut self.cx, conn, End::TimeOver);
@@ -327,7 +327,7 @@ impl Front {
         self.cx.clients.memory.passing_bytes = self.cx.dispatcher.remote.arriving_bytes();
         self.cx.clients.tick();
         self.cx.clients.pass_permits_on(&self.cx.env);
-        self.pipelines.tick(&self.cx);
+        self.pipelines.tick(&mut self.cx);
         self.cx.dispatcher.tick(&mut self.cx.env);
         self.settle();
         let env = &mut self.cx.env;

@@ -1,6 +1,5 @@
 //! The front end's side of *epochs*, in which one shard (the home) runs the bursts of all front ends as one
-//! step. It splits a shared burst by shard, and sends it to the agreed home: the lowest shard that its bursts
-//! have lately used. With evenly spread keys that is the same for all front ends.
+//! step. It splits a shared burst by shard, and sends it to the [common home](CommonHome).
 //!
 //! A front end picks its own homes while some node is far away, and for a while after a lasting refusal. So a
 //! full shard or one client's huge reply cannot spoil every epoch. During a move or a failover it tries
@@ -11,20 +10,17 @@ use kvorum_base::cursor::put_varint;
 use kvorum_kv::burst::epoch;
 use kvorum_resp::ArgsBuf;
 
+use super::homes::CommonHome;
 use super::queue::Member;
-use super::split::{Part, Split};
-use crate::backend::Shard;
+use super::split::Split;
 use crate::backend::local::Groups;
 use crate::context::Context;
 use crate::env::Env;
-use crate::limits::{
-    EPOCH_HOME_TICKS, EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS,
-};
+use crate::limits::{EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS};
 
 #[derive(Default, Debug)]
 pub(super) struct Epochs {
-    /// A slot of the lowest shard that a burst has lately used, and the tick until which it stays the home.
-    home: Option<(Slot, u64)>,
+    home: CommonHome<Slot>,
     paused_until_tick: u64,
     /// After refusals, a front end stops for a while sending its batches to the shard that merges them. This
     /// is how long it last stopped. `has_failed_alone` is true if its batches failed during that pause too.
@@ -37,26 +33,6 @@ impl Epochs {
     pub(super) fn are_on(&self, cx: &Context) -> bool {
         let remote = &cx.dispatcher.remote;
         cx.env.now_tick >= self.paused_until_tick && !remote.has_far_node()
-    }
-
-    /// Returns a slot of the home for a burst with these parts. A shard that no burst needs is no home, so
-    /// that its troubles stay there.
-    fn home(&mut self, parts: &[Part], cx: &Context) -> Slot {
-        let (remote, now_tick) = (&cx.dispatcher.remote, cx.env.now_tick);
-        let lowest = parts.iter().min_by_key(|part| part.shard);
-        let lowest = lowest.expect("a burst has a part");
-        let is_lower = |&(slot, until_tick): &(Slot, u64)| {
-            now_tick < until_tick
-                && remote
-                    .group_of(slot)
-                    .is_some_and(|group| Shard::Led(group) < lowest.shard)
-                && remote
-                    .avoided()
-                    .is_none_or(|avoided| !avoided.contains(slot))
-        };
-        let home =
-            (self.home.filter(is_lower)).unwrap_or((lowest.slot, now_tick + EPOCH_HOME_TICKS));
-        self.home.insert(home).0
     }
 
     /// Stops for a while sending batches to the shard that merges those of all front ends, after it has
@@ -105,6 +81,8 @@ pub(super) fn request_of<'a>(
             );
         }
     }
-    let home = epochs.home(&split.parts, cx);
+    let lowest = split.parts.iter().min_by_key(|part| part.shard);
+    let slot = lowest.expect("a burst has a part").slot;
+    let home = *epochs.home.choose(slot, slot, cx);
     (epoch::request(home, &parts, &meetings), home, split)
 }

@@ -1,12 +1,13 @@
-//! Chooses the *home* of a burst over shards outside an epoch: the shard that runs it and borrows its keys.
+//! Chooses the *home* of a burst over shards: the shard that runs it and borrows its keys.
 //!
 //! A key that the clients of one front end share is likely to be in the bursts of the others too. At a home
-//! of its own each burst would wait for the loans of all the others. So such bursts go to the lowest shard,
-//! whose requests share their loans. A [lone write](super::lone) goes to the lowest of its own shards, and so
-//! depends on no further one.
+//! of its own each burst would wait for the loans of all the others. So such bursts, and those for an epoch,
+//! go to a [`CommonHome`]. A [lone write](super::lone) goes to the lowest of its own shards, and so depends
+//! on no further one.
 
 use std::cmp::Reverse;
 
+use kvorum_base::Slot;
 use kvorum_base::crc::crc32c;
 
 use super::queue::Member;
@@ -15,7 +16,8 @@ use super::shard_of;
 use crate::backend::local::Groups;
 use crate::context::Context;
 use crate::limits::{
-    CONTENDED_SCRIPTS_SEEN, CONTENDED_SHARE_DIVISOR, CONTENDED_TICKS, HOT_SHARE_DIVISOR,
+    COMMON_HOME_TICKS, CONTENDED_SCRIPTS_SEEN, CONTENDED_SHARE_DIVISOR, CONTENDED_TICKS,
+    HOT_SHARE_DIVISOR,
 };
 
 #[derive(Default, Debug)]
@@ -25,10 +27,9 @@ pub(super) struct Contention {
     recent: Vec<(u32, QueueId)>,
     /// The number of scripts and transactions that have used these keys.
     recent_count: usize,
+    /// The list that `recent` has replaced.
+    earlier: Vec<(u32, QueueId)>,
     until_tick: u64,
-    /// While clients compete for keys, all front ends run their batches at one shard. This is some key of
-    /// that shard, and serves as its address, since batches are routed by key.
-    home: Option<Vec<u8>>,
 }
 
 impl Contention {
@@ -41,7 +42,7 @@ impl Contention {
     ) {
         let recent = &mut self.recent;
         if self.recent_count >= CONTENDED_SCRIPTS_SEEN {
-            recent.clear();
+            self.earlier = std::mem::take(recent);
             self.recent_count = 0;
         }
         self.recent_count += count;
@@ -58,23 +59,40 @@ impl Contention {
         cx.env.now_tick < self.until_tick
     }
 
-    /// If several clients use the same keys, returns a key by which to route a batch with these `keys` to the
-    /// one shard where all front ends run such batches.
-    pub(super) fn common_home<'a>(
-        &mut self,
-        mut keys: impl Iterator<Item = &'a [u8]>,
-        cx: &Context,
-    ) -> Option<&[u8]> {
-        let remote = &cx.dispatcher.remote;
-        if !self.is_high(cx) || remote.has_far_node() {
-            return None;
-        }
-        let common = remote.group_of(remote.slot_of_first_group()?);
-        let is_there = |name: &&[u8]| remote.group_of(cx.env.ranges.slot_of(name)) == common;
-        if let Some(name) = keys.find(is_there) {
-            self.home = Some(name.to_vec());
-        }
-        self.home.as_deref().filter(is_there)
+    /// Returns true if clients contend for keys, and another has lately used one of this command's.
+    pub(super) fn has_rival(&self, member: &Member, cx: &Context) -> bool {
+        let is_shared = |crc: u32| {
+            [&self.recent, &self.earlier].into_iter().any(|uses| {
+                let from = uses.partition_point(|(other, _)| *other < crc);
+                (uses[from..].iter().take_while(|(other, _)| *other == crc))
+                    .any(|(_, (conn, _))| *conn != member.request_id.conn)
+            })
+        };
+        self.is_high(cx) && member.keys().map(crc32c).any(is_shared)
+    }
+}
+
+/// The lowest shard that a front end's bursts have lately used. With evenly spread keys that is the same for
+/// all front ends. A shard that no burst needs is no home, so that its troubles stay there.
+#[derive(Default, Debug)]
+pub(super) struct CommonHome<Address> {
+    /// A slot of the home, what routes a burst to that slot, and the tick until which it stays the home.
+    last: Option<(Slot, Address, u64)>,
+}
+
+impl<Address> CommonHome<Address> {
+    /// Returns the address of the home for a burst whose lowest shard has `slot`, at `address`.
+    pub(super) fn choose(&mut self, slot: Slot, address: Address, cx: &Context) -> &Address {
+        let (remote, now_tick) = (&cx.dispatcher.remote, cx.env.now_tick);
+        let is_lower = |(home, _, until_tick): &(Slot, Address, u64)| {
+            now_tick < *until_tick
+                && (remote.group_of(*home))
+                    .is_some_and(|group| remote.group_of(slot).is_none_or(|lowest| group < lowest))
+                && (remote.avoided()).is_none_or(|avoided| !avoided.contains(*home))
+        };
+        let home = self.last.take().filter(is_lower);
+        let home = home.unwrap_or((slot, address, now_tick + COMMON_HOME_TICKS));
+        &self.last.insert(home).1
     }
 }
 

@@ -16,7 +16,7 @@ use kvorum_resp::Version;
 
 use super::Pipelines;
 use super::epochs::{Epochs, request_of};
-use super::homes::{Contention, lowest_home, own_home};
+use super::homes::{CommonHome, lowest_home, own_home};
 use super::plan::Sharing;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
@@ -28,8 +28,9 @@ use crate::context::Context;
 use crate::dispatch::table::{Owner, SubRequest};
 use crate::env::Env;
 use crate::limits::{
-    BURST_WINDOW_TICKS, EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, POSTPONED_TICKS_MAX,
-    SHARED_BURST_TICKS, SHARING_PAUSE_TICKS, STOPPED_KEYS_TICKS,
+    BURST_COST_MAX, BURST_WINDOW_COST_MIN, BURST_WINDOW_TICKS, EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX,
+    FAR_BURST_US, POSTPONED_TICKS_MAX, SCRIPT_WINDOW_COST_MIN, SHARED_BURST_TICKS,
+    SHARING_PAUSE_TICKS, STOPPED_KEYS_TICKS,
 };
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pacer::Pacer;
@@ -74,7 +75,8 @@ pub(super) struct Bursts {
     epochs: Epochs,
     /// True if a joint batch of all front ends (an epoch) was refused in this tick. Retries wait a tick.
     was_epoch_refused: bool,
-    contention: Contention,
+    /// Where the scripts of rivals run. A burst is routed by a key.
+    scripts_home: CommonHome<Vec<u8>>,
     /// Until this tick, scripts of different clients are not batched together. Set when such a batch is
     /// refused, which may be due to one script that runs too long.
     scripts_alone_until_tick: u64,
@@ -96,6 +98,18 @@ impl Bursts {
 
     fn has_room(&self, route: Route) -> bool {
         self.windows.get(&route).is_none_or(Window::has_room)
+    }
+
+    /// Removes and returns those waiters for room in a window that `is_meant` selects.
+    pub(super) fn take_waiters(&mut self, is_meant: impl Fn(QueueId) -> bool) -> Vec<QueueId> {
+        let mut taken = Vec::new();
+        self.waiting.retain(|route, waiting| {
+            if !self.windows.get(route).is_none_or(Window::has_room) {
+                taken.extend(waiting.extract_if(.., |id| is_meant(*id)));
+            }
+            !waiting.is_empty()
+        });
+        taken
     }
 
     pub(super) fn note_need(&mut self, sharing: Sharing, env: &Env) {
@@ -176,6 +190,9 @@ impl Pipelines {
         for id in bursts.postponed.drain(..) {
             self.queues.end_flight(id);
         }
+        if env.now_tick == bursts.scripts_alone_until_tick {
+            self.recall_lone_writes();
+        }
     }
 
     /// Sends a queue's first `count` commands as a batch, or queues them to share one with other clients.
@@ -218,12 +235,19 @@ impl Pipelines {
         groups: &dyn Groups,
     ) {
         let mut waiting = self.bursts.waiting.remove(&route).unwrap_or_default();
-        let (count, cost) = self.fitting(&waiting);
+        let cost_min = match route.1 {
+            Sharing::Scripts if !cx.dispatcher.remote.has_far_node() => SCRIPT_WINDOW_COST_MIN,
+            _ => BURST_WINDOW_COST_MIN,
+        };
+        let window = (self.bursts.windows.entry(route))
+            .or_insert_with(|| Window::new(cost_min, cx.env.deadline_tick()));
+        window.cost_min = cost_min;
+        let (count, cost) = self
+            .queues
+            .fitting(&waiting, BURST_COST_MAX.min(2 * window.size()));
         if count < waiting.len() {
             self.bursts.waiting.insert(route, waiting.split_off(count));
         }
-        let window = (self.bursts.windows.entry(route))
-            .or_insert_with(|| Window::new(cx.env.deadline_tick()));
         for &id in &waiting {
             if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline())
                 && self.queues[id].refusals == 0
@@ -258,15 +282,19 @@ impl Pipelines {
             (&EPOCH, args, slot, Some(split))
         } else {
             let has_scripts = matches!(shared, Some(((_, Sharing::Scripts), _)));
-            let (contention, queues) = (&mut self.bursts.contention, &self.queues);
+            let (contention, queues) = (&mut self.contention, &self.queues);
             if has_scripts {
                 let keys_of =
                     |&id| (queues[id].burst().flat_map(Member::keys)).map(move |name| (name, id));
                 contention.note(ids.iter().flat_map(keys_of), members.clone().count(), cx);
             }
             let keys = members.clone().flat_map(Member::keys);
+            let has_rivals = contention.is_high(cx) && !cx.dispatcher.remote.has_far_node();
             let home = match shared {
-                Some(_) if has_scripts => contention.common_home(keys, cx),
+                Some(_) if has_scripts && has_rivals => lowest_home(keys, cx, groups).map(|name| {
+                    let slot = cx.env.ranges.slot_of(name);
+                    &self.bursts.scripts_home.choose(slot, name.to_vec(), cx)[..]
+                }),
                 None if queues[ids[0]].share.is_some() => lowest_home(keys, cx, groups),
                 _ => None,
             };

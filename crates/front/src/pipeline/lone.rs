@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::homes::Contention;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::window::Window;
@@ -19,12 +18,10 @@ use crate::backend::Shard;
 use crate::backend::local::Groups;
 use crate::context::Context;
 use crate::env::Env;
-use crate::limits::{
-    BURST_COST_MAX, BURST_WINDOW_TICKS, LONE_KEYS_SEEN, LONE_LATENCY_FACTOR, LONE_WRITES_MIN,
-};
+use crate::limits::{BURST_WINDOW_TICKS, LONE_KEYS_SEEN, LONE_LATENCY_FACTOR, LONE_WRITES_MIN};
 
-/// What each write counts for in its window, whatever its size.
-const COST: usize = BURST_COST_MAX / 2 / LONE_WRITES_MIN;
+/// What each write counts for in its window, whatever its size. It is large, so that the decay is smooth.
+const COST: usize = 1 << 16;
 
 type Pair = [Shard; 2];
 
@@ -39,7 +36,6 @@ pub(super) struct Share {
 
 #[derive(Default, Debug)]
 pub(super) struct LoneWrites {
-    contention: Contention,
     /// Each window, with the ticks of its quickest write. One with waiters or shares is never removed.
     windows: BTreeMap<Pair, (Window, Option<u64>)>,
     /// The queues that wait for room in each window, oldest first. No list is empty.
@@ -49,6 +45,17 @@ pub(super) struct LoneWrites {
 impl LoneWrites {
     pub(super) fn has_work(&self) -> bool {
         (self.waiting.keys()).any(|pair| self.windows[pair].0.has_room())
+    }
+
+    /// Removes and returns the waiters that `is_meant` selects.
+    pub(super) fn take_waiters(&mut self, is_meant: impl Fn(QueueId) -> bool) -> Vec<QueueId> {
+        let mut taken = Vec::new();
+        self.waiting.retain(|_, waiting| {
+            taken.extend(waiting.iter().filter(|id| is_meant(**id)));
+            waiting.retain(|id| !is_meant(*id));
+            !waiting.is_empty()
+        });
+        taken
     }
 
     pub(super) fn tick(&mut self, env: &Env) {
@@ -95,14 +102,18 @@ impl Pipelines {
         let (Some(first), Some(second)) = (lowest.next(), lowest.next()) else {
             return false;
         };
-        (lone.contention).note(keys().map(|name| (name, id)), count, cx);
+        (self.contention).note(keys().map(|name| (name, id)), count, cx);
         let are_led = shards.iter().all(|shard| matches!(shard, Shard::Led(_)));
-        if !lone.contention.is_high(cx) || are_led && !remote.are_all_slots_led() {
+        if !self.contention.is_high(cx) || are_led && !remote.are_all_slots_led() {
             return false;
         }
         let pair = [first, second];
-        let (window, _) = (lone.windows.entry(pair))
-            .or_insert_with(|| (Window::new(cx.env.deadline_tick()), None));
+        let (window, _) = (lone.windows.entry(pair)).or_insert_with(|| {
+            (
+                Window::new(LONE_WRITES_MIN * COST, cx.env.deadline_tick()),
+                None,
+            )
+        });
         if window.has_room() && !lone.waiting.contains_key(&pair) {
             queue.share = Some(take_share(window, pair, &cx.env));
             return false;
@@ -150,7 +161,8 @@ impl Pipelines {
 
     /// Puts the commands that wait for room back into their connections' queues.
     pub(super) fn recall_lone_writes(&mut self) {
-        let waiting = std::mem::take(&mut self.lone_writes.waiting).into_values();
-        waiting.flatten().for_each(|id| self.queues.end_flight(id));
+        for id in self.lone_writes.take_waiters(|_| true) {
+            self.queues.end_flight(id);
+        }
     }
 }

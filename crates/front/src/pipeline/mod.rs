@@ -50,7 +50,9 @@ use crate::connection::client::Client;
 use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::{MEMBER_COST_MAX, STALLED_GRACE_DIVISOR};
+use crate::limits::{
+    ABANDONED_TICKS, DEADLINE_CHECK_TICKS, MEMBER_COST_MAX, STALLED_GRACE_DIVISOR,
+};
 use crate::outcome::{RequestRefusal, SYNTAX};
 use crate::request::{Call, Cause, Ran, RequestId};
 use crate::settings::{PIPELINE_ORDERS, Setting};
@@ -68,12 +70,16 @@ use tentative::is_tentative;
 const LATE: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN an earlier command of this connection was not answered in time; nothing was done",
 );
+const ABANDONED: RequestRefusal = RequestRefusal::unavailable(
+    "TRYAGAIN the cluster is busy, and this connection has closed its sending side; nothing was done",
+);
 
 #[derive(Default, Debug)]
 pub(crate) struct Pipelines {
     queues: Queues,
     batches: Batches,
     bursts: Bursts,
+    contention: homes::Contention,
     lone_writes: lone::LoneWrites,
     read_batches: ReadBatches,
     readings: Readings,
@@ -194,7 +200,8 @@ impl Pipelines {
                 queue = own;
             }
             let has_tentative = queue.has_tentative;
-            match plan::next(queue, cx, groups, hints, &self.batches.stopped_keys) {
+            let (stopped, contention) = (&self.batches.stopped_keys, &self.contention);
+            match plan::next(queue, cx, groups, hints, stopped, contention) {
                 Plan::Run(count, shard) => {
                     self.batches.runs.join(&mut self.queues, id, count, shard);
                 }
@@ -371,7 +378,28 @@ impl Pipelines {
         }
     }
 
-    pub(crate) fn tick(&mut self, cx: &Context) {
+    /// Drops the commands that have long waited for room in a window, if their clients have left. A
+    /// client with further commands keeps all, since those may rely on the earlier ones.
+    fn drop_abandoned(&mut self, cx: &mut Context) {
+        let has_left = |client: &Client| {
+            client.is_half_closed && client.held.is_empty() && client.backlog.is_empty()
+        };
+        let is_abandoned = |id: QueueId| {
+            cx.clients.get(id.0).is_none_or(has_left)
+                && self.queues[id].waited_ticks(&cx.env) >= ABANDONED_TICKS
+        };
+        let mut ids = self.bursts.take_waiters(is_abandoned);
+        ids.extend(self.lone_writes.take_waiters(is_abandoned));
+        for id in ids {
+            self.queues[id].flight = Flight::None;
+            self.refuse_members(cx, id, &ABANDONED, |_, _| true);
+        }
+    }
+
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
+        if cx.env.now_tick.is_multiple_of(DEADLINE_CHECK_TICKS) {
+            self.drop_abandoned(cx);
+        }
         self.tick_bursts(cx);
         self.batches.stopped_keys.tick(&cx.env);
         self.lone_writes.tick(&cx.env);

@@ -5,6 +5,7 @@ use kvorum_kv::spec::Group;
 use kvorum_kv::{Poll, may_be_long, names_all_keys};
 
 use super::batches::{Batched, StoppedKeys};
+use super::homes::Contention;
 use super::queue::{Member, Queue, text_bytes};
 use super::shard_of;
 use crate::backend::Shard;
@@ -40,7 +41,7 @@ pub(super) enum Sharing {
     Epoch,
     /// A batch of the commands and transactions that fit no other variant, from one front end's clients.
     Commands,
-    /// A batch of small transactions, and of scripts that have few keys and declare them all. Each
+    /// A batch of small transactions, and of scripts that have few keys and probably declare all. Each
     /// transaction or script may need values from several shards.
     Scripts,
     /// Commands that need a slot which no shard serves just now, or an avoided one. They are planned again
@@ -105,6 +106,7 @@ pub(super) fn next(
     groups: &dyn Groups,
     hints: PlanHints,
     stopped: &StoppedKeys,
+    contention: &Contention,
 ) -> Plan {
     let (first, shares_scripts) = (&queue.members[0], hints.shares_scripts);
     let alone = || Plan::Alone(shard_of(cx, first.first_key(), groups));
@@ -114,7 +116,9 @@ pub(super) fn next(
     let (mut stretch, mut all) = prefixes(queue, queue.window, cx, groups);
     if let Some(at) = first_avoided(queue, all, cx) {
         match at.max(stretch.len) {
-            0 if may_wait_for_slot(queue, cx) => return Plan::Logged(1, Some(Sharing::Later)),
+            0 if queue.waited_ticks(&cx.env) < AVOIDED_WAIT_TICKS => {
+                return Plan::Logged(1, Some(Sharing::Later));
+            }
             0 => return alone(),
             count => (stretch, all) = prefixes(queue, count, cx, groups),
         }
@@ -132,7 +136,7 @@ pub(super) fn next(
     let (spans, is_lone) = (prefix.stretches > 1, prefix.len == 1 && !splits(first));
     if !spans
         && stopped.has_any(queue.members.range(..prefix.len).flat_map(Member::keys))
-        && let Some(sharing) = burst_to_join(queue, prefix, cx, groups, hints)
+        && let Some(sharing) = burst_to_join(queue, prefix, cx, groups, hints, contention)
     {
         return Plan::Join(prefix.len, sharing);
     }
@@ -147,7 +151,7 @@ pub(super) fn next(
         return Plan::Reads(prefix.len, !prefix.has_long_reads && !queue.reads_alone);
     }
     let sharing = spans
-        .then(|| sharing_of(queue, prefix, cx, hints))
+        .then(|| sharing_of(queue, prefix, cx, hints, contention))
         .flatten();
     match prefix.len {
         1 if !spans || is_lone && !matches!(sharing, Some(Sharing::Scripts | Sharing::Later)) => {
@@ -167,14 +171,6 @@ fn first_avoided(queue: &Queue, all: Prefix, cx: &Context) -> Option<usize> {
     (queue.members.range(..all.len)).position(|member| member.keys().any(is_avoided))
 }
 
-/// Returns true while a command should rather wait for an avoided slot than take loans of its own.
-fn may_wait_for_slot(queue: &Queue, cx: &Context) -> bool {
-    let since_tick = queue
-        .deadline_tick()
-        .saturating_sub(cx.env.config.deadline_ticks);
-    cx.env.now_tick < since_tick + AVOIDED_WAIT_TICKS
-}
-
 /// Returns the kind of shared burst that commands of one shard should join, if a batch has stopped at their
 /// key. Polls, pops and tracking clients keep their own routes.
 #[cold]
@@ -184,6 +180,7 @@ fn burst_to_join(
     cx: &Context,
     groups: &dyn Groups,
     hints: PlanHints,
+    contention: &Contention,
 ) -> Option<Sharing> {
     let first = &queue.members[0];
     let may_join = prefix.has_write
@@ -191,7 +188,7 @@ fn burst_to_join(
         && !queue.has_tentative
         && cx.clients.get(first.request_id.conn)?.tracker.is_none()
         && cx.dispatcher.remote.are_all_slots_led();
-    let sharing = may_join.then(|| sharing_of(queue, prefix, cx, hints))??;
+    let sharing = may_join.then(|| sharing_of(queue, prefix, cx, hints, contention))??;
     hints.in_use.contains(&Some(sharing)).then_some(sharing)
 }
 
@@ -264,7 +261,13 @@ fn run_of(
 }
 
 /// Decides which kind of multi-client batch these multi-shard commands may join; `None` for no sharing.
-fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, hints: PlanHints) -> Option<Sharing> {
+fn sharing_of(
+    queue: &Queue,
+    prefix: Prefix,
+    cx: &Context,
+    hints: PlanHints,
+    contention: &Contention,
+) -> Option<Sharing> {
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
     let (remote, ranges) = (&cx.dispatcher.remote, &cx.env.ranges);
@@ -279,8 +282,13 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, hints: PlanHints) -> 
     let is_small_transaction =
         prefix.len == 1 && queue.members[0].role == Some(Role::Transaction { splits: false });
     if prefix.finds_keys || is_small_transaction {
-        let is_modest = keys().nth(SHARED_KEYS_MAX).is_none()
-            && members().all(|member| names_all_keys(member.spec, member.args.as_args()));
+        // Few scripts prove that they name all their keys, and one that finds more reruns the whole burst.
+        // Rivals take that risk, since they would otherwise run one by one.
+        let may_share = |member: &Member| {
+            member.learnt.is_none() && contention.has_rival(member, cx)
+                || names_all_keys(member.spec, member.args.as_args())
+        };
+        let is_modest = keys().nth(SHARED_KEYS_MAX).is_none() && members().all(may_share);
         return (is_modest && hints.shares_scripts).then_some(Sharing::Scripts);
     }
     let may_join = |member: &Member| {

@@ -9,6 +9,7 @@ use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 use super::lone::Share;
 use super::speculation::Eligibility;
 use crate::backend::Shard;
+use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{
     ARG_COST, BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, MEMBER_OVERHEAD_BYTES,
@@ -151,6 +152,11 @@ impl Queue {
 
     pub(super) fn deadline_tick(&self) -> u64 {
         self.members[0].deadline_tick.max(self.until_tick)
+    }
+
+    /// Returns the ticks since the first command arrived, or since the queue last made progress.
+    pub(super) fn waited_ticks(&self, env: &Env) -> u64 {
+        (env.now_tick + env.config.deadline_ticks).saturating_sub(self.deadline_tick())
     }
 
     pub(super) fn extend_deadline(&mut self, until_tick: u64) {

@@ -187,6 +187,19 @@ impl Queues {
         self.bytes
     }
 
+    /// Returns how many of these clients fit into one batch, and that batch's cost in bytes.
+    pub(super) fn fitting(&self, ids: &[QueueId], cost_max: usize) -> (usize, usize) {
+        let (mut count, mut cost) = (0, 0);
+        for id in ids {
+            let own_cost: usize = self[*id].burst().map(Member::cost).sum();
+            if cost + own_cost > cost_max && count > 0 {
+                break;
+            }
+            (count, cost) = (count + 1, cost + own_cost);
+        }
+        (count, cost)
+    }
+
     pub(super) fn has_due(&self) -> bool {
         !self.due.is_empty()
     }

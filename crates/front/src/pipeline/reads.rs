@@ -26,7 +26,7 @@ use kvorum_kv::{Point, keys_of};
 use kvorum_resp::{ArgsBuf, Version};
 
 use super::Pipelines;
-use super::queue::{Flight, Member};
+use super::queue::Flight;
 use super::queues::QueueId;
 use super::split::{self, Placement, Split, is_whole};
 use crate::backend::local::Groups;
@@ -203,24 +203,11 @@ impl Pipelines {
         while let Some((_, due)) = self.readings.due.pop_first() {
             let mut due = &due[..];
             while !due.is_empty() {
-                let (flight, rest) = due.split_at(self.fitting(due).0);
+                let (flight, rest) = due.split_at(self.queues.fitting(due, BURST_COST_MAX).0);
                 self.send_reads(cx, flight, groups);
                 due = rest;
             }
         }
-    }
-
-    /// Returns how many of these clients fit into one batch, and that batch's cost in bytes.
-    pub(super) fn fitting(&self, ids: &[QueueId]) -> (usize, usize) {
-        let (mut count, mut cost) = (0, 0);
-        for id in ids {
-            let own_cost: usize = self.queues[*id].burst().map(Member::cost).sum();
-            if cost + own_cost > BURST_COST_MAX && count > 0 {
-                break;
-            }
-            (count, cost) = (count + 1, cost + own_cost);
-        }
-        (count, cost)
     }
 
     fn send_reads(&mut self, cx: &mut Context, ids: &[QueueId], groups: &dyn Groups) {

@@ -9,10 +9,10 @@
 //! So a front end has only as much in flight as was answered in the last few ticks. By Little's law a burst
 //! then takes about that long at most. Other clients wait here, where waiting costs nothing.
 
-use crate::limits::BURST_COST_MAX;
-
 #[derive(Debug)]
 pub(super) struct Window {
+    /// So much may always be in flight.
+    pub(super) cost_min: usize,
     cost_in_flight: usize,
     /// The size in bytes of the recently answered batches. It decays with each tick.
     cost_answered: usize,
@@ -24,8 +24,9 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn new(deadline_tick: u64) -> Self {
+    pub(super) fn new(cost_min: usize, deadline_tick: u64) -> Self {
         Self {
+            cost_min,
             cost_in_flight: 0,
             cost_answered: 0,
             deadline_tick,
@@ -33,8 +34,12 @@ impl Window {
         }
     }
 
+    pub(super) fn size(&self) -> usize {
+        self.cost_answered.max(self.cost_min)
+    }
+
     pub(super) fn has_room(&self) -> bool {
-        self.cost_in_flight < self.cost_answered.max(BURST_COST_MAX / 2) || self.is_stalled
+        self.cost_in_flight < self.size() || self.is_stalled
     }
 
     /// Returns the extended timeout for clients that wait to send a batch; `None` if none was answered
@@ -70,12 +75,13 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
-    use crate::limits::BURST_WINDOW_TICKS;
+    use crate::limits::{BURST_COST_MAX, BURST_WINDOW_COST_MIN, BURST_WINDOW_TICKS};
 
     /// Simulates 1,000 ticks of endless demand, and returns the batches in flight at the end and the total
     /// answered. Shards serve one batch at a time, and the network adds its ticks.
     fn run(service_ticks: u64, network_ticks: u64) -> (usize, u64) {
-        let (mut window, mut ends, mut answered) = (Window::new(500), VecDeque::new(), 0);
+        let (mut window, mut ends, mut answered) =
+            (Window::new(BURST_WINDOW_COST_MIN, 500), VecDeque::new(), 0);
         for now in 0..1000 {
             window.tick(BURST_WINDOW_TICKS, |tick| tick <= now);
             while ends.pop_front_if(|end| *end <= now).is_some() {
@@ -100,7 +106,7 @@ mod tests {
 
     #[test]
     fn nobody_waits_beyond_a_deadline_without_an_answer() {
-        let mut window = Window::new(500);
+        let mut window = Window::new(BURST_WINDOW_COST_MIN, 500);
         window.sent(BURST_COST_MAX);
         assert!(window.tick(BURST_WINDOW_TICKS, |tick| tick <= 499) && !window.has_room());
         assert!(window.tick(BURST_WINDOW_TICKS, |tick| tick <= 500) && window.has_room());

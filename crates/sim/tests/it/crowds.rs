@@ -10,14 +10,41 @@ use kvorum_sim::cluster::scale::{Ring, Session};
 
 use crate::scenes::{ask, counted, options, outcome, tell};
 
-/// Its text does not show that it keeps to its keys, so it shares no burst.
-const INCREMENT: &str = "for\t_,key\tin\tipairs(KEYS)\tdo\tredis.call('INCR',key)\tend\treturn\t1";
+/// Its text does not show that it keeps to its keys, so it shares a burst only with rivals.
+const INCREMENT: &str =
+    "for\t_,key\tin\tipairs{unpack(KEYS,1,ARGV[1])}do\tredis.call('INCR',key)end\treturn\t1";
 
-fn crowd(ring: &Ring, nodes: &[u64], count: usize, keys: &str) -> Vec<Session> {
-    let line = format!("EVAL {INCREMENT} {} {keys}", keys.split(' ').count());
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    Shared,
+    /// The script declares too many keys for a shared burst.
+    Lone,
+}
+
+impl Way {
+    fn script(self, keys: &str) -> String {
+        let (count, first) = (keys.split(' ').count(), &keys[..1]);
+        let unused = [0, 33][self as usize];
+        let padding = format!(" {{{first}}}unused").repeat(unused);
+        let declared = count + unused;
+        format!("EVAL {INCREMENT} {declared} {keys}{padding} {count}")
+    }
+
+    fn crowd(self, ring: &Ring, nodes: &[u64], count: usize, keys: &str) -> Vec<Session> {
+        crowd(ring, nodes, count, &self.script(keys))
+    }
+}
+
+fn in_each_way(options: &Options, scene: impl AsyncFn(&Ring, Way)) {
+    for way in [Way::Shared, Way::Lone] {
+        Ring::run(options.clone(), async |ring| scene(ring, way).await);
+    }
+}
+
+fn crowd(ring: &Ring, nodes: &[u64], count: usize, line: &str) -> Vec<Session> {
     let nodes = nodes.iter().cycle().take(count);
     let clients = Vec::from_iter(nodes.map(|node| ring.connect(*node)));
-    clients.iter().for_each(|client| client.tell(&[&line]));
+    clients.iter().for_each(|client| client.tell(&[line]));
     clients
 }
 
@@ -30,33 +57,60 @@ async fn assert_served(ring: &Ring, clients: &[Session]) {
 
 #[test]
 fn a_crowd_of_scripts_on_the_same_keys_shares_its_loans() {
-    Ring::run(options(3), async |ring| {
+    in_each_way(&options(3), async |ring, way| {
         let before = counted(ring, |of| of.loans);
         // Each begins with a key of another shard, which would be its home.
-        let crowds = ["a b c", "b c a", "c a b"].map(|keys| crowd(ring, &[1, 2, 3], 100, keys));
+        let crowds = ["a b c", "b c a", "c a b"].map(|keys| way.crowd(ring, &[1, 2, 3], 100, keys));
         for clients in &crowds {
             assert_served(ring, clients).await;
         }
         assert_eq!(ask(&ring.connect(1), "MGET a b c").await, "300 300 300");
         let loans = counted(ring, |of| of.loans) - before;
-        assert!(loans < 60, "{loans}");
+        assert!(loans < 60, "{way:?}: {loans}");
+    });
+}
+
+#[test]
+fn a_crowd_of_scripts_on_large_values_shares_its_round_trips() {
+    const FILL: &str = "for\ti=1,20000\tdo\tredis.call('ZADD',KEYS[1],0,i)\tend";
+    const RAISE: &str =
+        "for\t_,key\tin\tipairs(KEYS)\tdo\tredis.call('ZINCRBY',key,1,7)\tend\treturn\t1";
+    let options = Options {
+        has_remote_keys: true,
+        ..options(3)
+    };
+    Ring::run(options, async |ring| {
+        let client = ring.connect(1);
+        for key in ["a", "b", "c"] {
+            ask(&client, &format!("EVAL {FILL} 1 {key}")).await;
+        }
+        let (before, line) = (
+            counted(ring, |of| of.loans),
+            format!("EVAL {RAISE} 3 a b c"),
+        );
+        assert_served(ring, &crowd(ring, &[1, 2, 3], 300, &line)).await;
+        let loans = counted(ring, |of| of.loans) - before;
+        // Alone, each script would need two loans or more.
+        assert!(loans < 300, "{loans}");
+        let scores = ask(&client, "ZSCORE a 7; ZSCORE b 7; ZSCORE c 7").await;
+        assert_eq!(scores, "300 300 300");
     });
 }
 
 #[test]
 fn a_crowd_waits_at_its_node_and_holds_up_no_other_shards() {
-    Ring::run(options(3), async |ring| {
+    in_each_way(&options(3), async |ring, way| {
         let other = ring.connect(1);
         assert_eq!(ask(&other, "SET a 0; SET b 0; SET c 0").await, "OK OK OK");
         let sent = || (ring.host(1)).with_node(|node| node.status().front.counters.sent);
         // The scripts are known to write, so that none is tried as a read.
-        assert_served(ring, &crowd(ring, &[1], 5, "c a")).await;
+        assert_served(ring, &way.crowd(ring, &[1], 5, "c a")).await;
         ring.stall_requests(2, 600);
         let before = sent().unwrap();
-        let clients = crowd(ring, &[1], 100, "c a");
+        let clients = way.crowd(ring, &[1], 100, "c a");
         ring.sent_within(100).await;
         assert!(sent().unwrap() - before < 20);
-        tell(ring, &other, &format!("EVAL {INCREMENT} 2 b {{a}}2")).await;
+        tell(ring, &other, &way.script("b {a}2")).await;
         ring.sent_within(100).await;
         assert_eq!(other.received().await[0].args(), "1");
         clients[99].close();
@@ -67,12 +121,27 @@ fn a_crowd_waits_at_its_node_and_holds_up_no_other_shards() {
 }
 
 #[test]
-fn a_crowd_hears_in_time_that_its_shard_is_down() {
+fn the_writes_of_a_crowd_that_has_left_are_dropped_while_they_wait() {
     Ring::run(options(3), async |ring| {
-        assert_served(ring, &crowd(ring, &[1], 5, "c a")).await;
+        assert_served(ring, &Way::Lone.crowd(ring, &[1], 5, "c a")).await;
+        ring.stall_requests(2, 1_500);
+        let clients = Way::Lone.crowd(ring, &[1], 100, "c a");
+        ring.sent_within(100).await;
+        clients[..90].iter().for_each(Session::close);
+        assert_served(ring, &clients[90..]).await;
+        let count: u32 = ask(&clients[99], "GET a").await.parse().unwrap();
+        assert!((15..30).contains(&count), "{count}");
+        assert_eq!(ask(&clients[99], "GET c").await, count.to_string());
+    });
+}
+
+#[test]
+fn a_crowd_hears_in_time_that_its_shard_is_down() {
+    in_each_way(&options(3), async |ring, way| {
+        assert_served(ring, &way.crowd(ring, &[1], 5, "c a")).await;
         (2..=3).for_each(|node| ring.host(node).pause());
-        let clients = crowd(ring, &[1], 100, "c a");
-        let again = format!("EVAL {INCREMENT} 2 c a");
+        let clients = way.crowd(ring, &[1], 100, "c a");
+        let again = way.script("c a");
         clients[50..]
             .iter()
             .for_each(|client| client.tell(&[&again]));
@@ -82,7 +151,7 @@ fn a_crowd_hears_in_time_that_its_shard_is_down() {
         }
         (2..=3).for_each(|node| ring.host(node).resume());
         ring.sent_within(3_000).await;
-        assert_served(ring, &crowd(ring, &[1], 100, "c a")).await;
+        assert_served(ring, &way.crowd(ring, &[1], 100, "c a")).await;
     });
 }
 
@@ -92,8 +161,8 @@ fn distance_is_not_taken_for_overload() {
         latency: Duration::from_millis(25),
         ..options(3)
     };
-    Ring::run(options, async |ring| {
-        assert_served(ring, &crowd(ring, &[1], 300, "c a")).await;
+    in_each_way(&options, async |ring, way| {
+        assert_served(ring, &way.crowd(ring, &[1], 300, "c a")).await;
     });
 }
 

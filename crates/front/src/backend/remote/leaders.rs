@@ -21,7 +21,6 @@ pub(super) struct Shards {
     is_complete: bool,
     /// The group that has all slots, if one does.
     sole: Option<GroupId>,
-    first_slot: Option<Slot>,
     /// The union of [`Led::avoided`], unless it is empty.
     avoided: Option<SlotSet>,
 }
@@ -38,14 +37,12 @@ impl Shards {
             }
         }
         let avoided = SlotSet::of_runs(all.iter().flat_map(|led| led.avoided.iter().copied()));
-        let is_usable = |slot: &Slot| !avoided.contains(*slot);
         Self {
             groups: all.iter().map(|led| led.leadership.group).collect(),
             is_complete: !index_of_slot.contains(&u16::MAX),
             sole: (index_of_slot.iter().all(|index| *index == index_of_slot[0]))
                 .then(|| Some(all.get(usize::from(index_of_slot[0]))?.leadership.group))
                 .flatten(),
-            first_slot: all.iter().find_map(|led| led.slots.iter().find(is_usable)),
             avoided: (!avoided.is_empty()).then_some(avoided),
             index_of_slot,
         }
@@ -96,11 +93,6 @@ impl Remote {
     /// Returns true if each slot is in a group with a primary.
     pub(crate) fn are_all_slots_led(&self) -> bool {
         self.shards().is_complete
-    }
-
-    /// Returns a slot of the lowest-numbered group that has a primary, and serves slots that are not avoided.
-    pub(crate) fn slot_of_first_group(&self) -> Option<Slot> {
-        self.shards().first_slot
     }
 
     /// Returns the slots that bursts over shards should leave out for now, if there are any.
