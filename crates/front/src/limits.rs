@@ -397,8 +397,8 @@ pub(crate) const FAR_LINK_US: u64 = 1_500;
 /// Replaces [`FAR_LINK_US`] until a link was measured without load.
 pub(crate) const FAR_BUSY_LINK_US: u64 = 10_000;
 
-/// After this many slow PINGs a node can count as far away. The interval between PINGs is then multiplied by the
-/// same number.
+/// After this many slow PINGs a node can count as far away. The interval between PINGs is then multiplied by
+/// the same number.
 pub(crate) const FAR_PROBES: u32 = 20;
 
 /// Ticks between two PINGs that measure whether a node is near or far away.

@@ -18,7 +18,7 @@ pub(crate) struct Starvation {
 }
 
 impl Starvation {
-    /// Counts a tick at the monotonic time `clock`. If it came late, returns the ticks of silence to announce.
+    /// Counts a tick at the monotonic time `clock`. If it is late, returns the silence to announce.
     pub(crate) fn tick(&mut self, clock: u64) -> Option<u64> {
         self.of_nodes.retain(|_, ticks| {
             *ticks = ticks.saturating_sub(1);

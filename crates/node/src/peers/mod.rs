@@ -462,8 +462,8 @@ impl Peers {
         self.header.incarnation
     }
 
-    /// Returns a number above all that earlier processes of this node have given to their requests. Peers drop
-    /// a lower one as a duplicate. The start count alone is not enough, since an old directory repeats it.
+    /// Returns a number above all that earlier processes of this node have given to their requests. Peers
+    /// drop a lower one as a duplicate. The start count is not enough, since an old directory repeats it.
     pub(crate) fn first_number(&self) -> u64 {
         self.witness.pardon_offset() + (self.header.incarnation << 32)
     }

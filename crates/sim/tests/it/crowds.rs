@@ -35,7 +35,7 @@ impl Way {
     }
 }
 
-fn in_each_way(options: &Options, scene: impl AsyncFn(&Ring, Way)) {
+fn in_each_way(options: &Options, scene: impl AsyncFn(&Ring, Way) + Copy) {
     for way in [Way::Shared, Way::Lone] {
         Ring::run(options.clone(), async |ring| scene(ring, way).await);
     }
