@@ -386,6 +386,9 @@ pub(crate) const LONE_WRITES_MIN: usize = 2;
 /// Under overload, a lone write may take so many times as long as the quickest one of its window.
 pub(crate) const LONE_LATENCY_FACTOR: usize = 3;
 
+/// However slow the quickest one was, the others may take only so many ticks. More would near their deadline.
+pub(crate) const LONE_LATENCY_TICKS_MAX: usize = 100;
+
 /// Only so many keys of a lone write are examined, to find its shards and its rivals.
 pub(crate) const LONE_KEYS_SEEN: usize = 256;
 
@@ -438,6 +441,10 @@ pub(crate) const STARVED_SILENCE_FACTOR: u64 = 10;
 
 /// The limit of that silence. It delays the replacement of a node that fails meanwhile.
 pub(crate) const STARVED_SILENCE_TICKS_MAX: u64 = 200;
+
+/// Replaces [`ANSWER_GRACE_TICKS`] for a write while a node is short of CPU time. That node counts its own
+/// deadline in ticks too, and misses many.
+pub(crate) const STARVED_ANSWER_GRACE_TICKS: u64 = 300;
 
 /// The longest that busy shards may postpone request deadlines, as a multiple of `request-work-limit`. If
 /// that setting is below its default, the default is used.

@@ -12,7 +12,8 @@ use crate::backend::Ticket;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{
-    ANSWER_GRACE_TICKS, DEADLINE_CHECK_TICKS, REDIRECTS_AT_ONCE, SEARCH_GRACE_TICKS, UNREAD_REPLIES,
+    ANSWER_GRACE_TICKS, DEADLINE_CHECK_TICKS, REDIRECTS_AT_ONCE, SEARCH_GRACE_TICKS,
+    STARVED_ANSWER_GRACE_TICKS, UNREAD_REPLIES,
 };
 use crate::outcome::{Outcome, Reason, RequestRefusal};
 
@@ -149,13 +150,17 @@ impl Dispatcher {
     /// Times out overdue sub-requests. One that was already sent gets a grace period. A sent request of a
     /// cluster client never times out, since the local Raft group always finishes what it has accepted.
     pub(super) fn give_up_overdue(&mut self, env: &mut Env) {
+        let is_starved = env.starvation.affects_any_node();
         let overdue = self.table.select(|request| match request.is_handed() {
             true if kvorum_kv::search::is_shard_search(request.spec) => {
                 env.has_passed(request.last_tick() + SEARCH_GRACE_TICKS)
             }
             true => {
-                request.mode == PortMode::Redis
-                    && env.has_passed(request.last_tick() + ANSWER_GRACE_TICKS)
+                let grace_ticks = match is_starved && !request.is_harmless() {
+                    true => STARVED_ANSWER_GRACE_TICKS,
+                    false => ANSWER_GRACE_TICKS,
+                };
+                request.mode == PortMode::Redis && env.has_passed(request.last_tick() + grace_ticks)
             }
             false => env.has_passed(request.last_tick()),
         });

@@ -18,7 +18,10 @@ use crate::backend::Shard;
 use crate::backend::local::Groups;
 use crate::context::Context;
 use crate::env::Env;
-use crate::limits::{BURST_WINDOW_TICKS, LONE_KEYS_SEEN, LONE_LATENCY_FACTOR, LONE_WRITES_MIN};
+use crate::limits::{
+    BURST_WINDOW_TICKS, LONE_KEYS_SEEN, LONE_LATENCY_FACTOR, LONE_LATENCY_TICKS_MAX,
+    LONE_WRITES_MIN,
+};
 
 /// What each write counts for in its window, whatever its size. It is large, so that the decay is smooth.
 const COST: usize = 1 << 16;
@@ -62,8 +65,8 @@ impl LoneWrites {
         self.windows.retain(|pair, (window, quickest)| {
             // Slow disks and distant nodes are no overload.
             let ticks = quickest.unwrap_or(0) as usize * LONE_LATENCY_FACTOR;
-            window.tick(ticks.max(BURST_WINDOW_TICKS), |tick| env.has_passed(tick))
-                || self.waiting.contains_key(pair)
+            let ticks = ticks.clamp(BURST_WINDOW_TICKS, LONE_LATENCY_TICKS_MAX);
+            window.tick(ticks, |tick| env.has_passed(tick)) || self.waiting.contains_key(pair)
         });
     }
 }
