@@ -123,8 +123,10 @@ impl Pipelines {
         }
         queue.flight = Flight::Burst(count);
         let waiting = lone.waiting.entry(pair).or_default();
-        // After a dissolved burst, the queue has waited once already.
-        waiting.insert(if queue.window == 0 { 0 } else { waiting.len() }, id);
+        // After a dissolved burst or a recall, the queue has waited already, and keeps its place by age.
+        let age_of = |id: &QueueId| self.queues[*id].deadline_tick();
+        let at = waiting.partition_point(|other| age_of(other) <= age_of(&id));
+        waiting.insert(at, id);
         true
     }
 
