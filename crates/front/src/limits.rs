@@ -327,7 +327,8 @@ pub(crate) const BURST_WINDOW_TICKS: usize = 15;
 /// The cost of shared bursts of one kind that may always be in flight.
 pub(crate) const BURST_WINDOW_COST_MIN: usize = BURST_COST_MAX / 2;
 
-/// The same for scripts, unless a node is far away. They borrow values, which is far more work for each byte.
+/// Replaces [`BURST_WINDOW_COST_MIN`] for scripts, unless a node is far away. Scripts borrow values, which is
+/// far more work for each byte.
 pub(crate) const SCRIPT_WINDOW_COST_MIN: usize = 32 << 10;
 
 /// The most ticks for which the next multi-client batch is held back while the previous one is in flight.
@@ -386,7 +387,7 @@ pub(crate) const LONE_WRITES_MIN: usize = 2;
 /// Under overload, a lone write may take so many times as long as the quickest one of its window.
 pub(crate) const LONE_LATENCY_FACTOR: usize = 3;
 
-/// However slow the quickest one was, the others may take only so many ticks. More would near their deadline.
+/// The most ticks that a lone write may take under overload. With more it would near its deadline.
 pub(crate) const LONE_LATENCY_TICKS_MAX: usize = 100;
 
 /// Only so many keys of a lone write are examined, to find its shards and its rivals.
@@ -436,10 +437,10 @@ pub(crate) const PAUSE_REPORT_TICKS: u64 = 20;
 /// A node whose event loop misses this many ticks in a row is short of CPU time, and tells its peers.
 pub(crate) const STARVED_TICKS: u64 = 10;
 
-/// It may then be silent for so many times the missed ticks, since its next turns may be longer still.
+/// A starved node may be silent for so many times its missed ticks, since its next turns may be longer still.
 pub(crate) const STARVED_SILENCE_FACTOR: u64 = 10;
 
-/// The limit of that silence. It delays the replacement of a node that fails meanwhile.
+/// The longest silence of a starved node. It delays the replacement of a node that fails meanwhile.
 pub(crate) const STARVED_SILENCE_TICKS_MAX: u64 = 200;
 
 /// Replaces [`ANSWER_GRACE_TICKS`] for a write while a node is short of CPU time. That node counts its own

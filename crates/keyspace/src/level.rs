@@ -42,6 +42,8 @@ pub enum Feature {
     AtomicLibraries,
     /// A front end sends the writes of all its clients to a shard as one batch of logged commands.
     Batches,
+    /// A node that is short of CPU time tells its peers. Older nodes would pass that notice to subscribers.
+    StarvationNotices,
 }
 
 impl Feature {

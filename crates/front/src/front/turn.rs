@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use kvorum_base::ConnId;
+use kvorum_kv::Feature;
 
 use super::Front;
 use crate::backend::Via;
@@ -316,10 +317,9 @@ impl Front {
             self.pubsub.announce_pause(stall);
         }
         let env = &mut self.cx.env;
-        // The previous release would pass the announcement to its subscribers.
         if let Some(ticks) = env.starvation.tick(env.now_us / 1000 / env.config.tick_ms)
             && !env.is_router()
-            && env.level >= kvorum_kv::LEVEL_MAX
+            && Feature::StarvationNotices.is_on_at(env.level)
         {
             self.pubsub.announce_starvation(ticks);
         }

@@ -76,23 +76,34 @@ impl Contention {
 /// all front ends. A shard that no burst needs is no home, so that its troubles stay there.
 #[derive(Default, Debug)]
 pub(super) struct CommonHome<Address> {
-    /// A slot of the home, what routes a burst to that slot, and the tick until which it stays the home.
-    last: Option<(Slot, Address, u64)>,
+    last: Option<Home<Address>>,
+}
+
+#[derive(Debug)]
+struct Home<Address> {
+    slot: Slot,
+    /// The key or other value that routes a burst to `slot`.
+    address: Address,
+    until_tick: u64,
 }
 
 impl<Address> CommonHome<Address> {
     /// Returns the address of the home for a burst whose lowest shard has `slot`, at `address`.
     pub(super) fn choose(&mut self, slot: Slot, address: Address, cx: &Context) -> &Address {
         let (remote, now_tick) = (&cx.dispatcher.remote, cx.env.now_tick);
-        let is_lower = |(home, _, until_tick): &(Slot, Address, u64)| {
-            now_tick < *until_tick
-                && (remote.group_of(*home))
+        let is_lower = |home: &Home<Address>| {
+            now_tick < home.until_tick
+                && (remote.group_of(home.slot))
                     .is_some_and(|group| remote.group_of(slot).is_none_or(|lowest| group < lowest))
-                && (remote.avoided()).is_none_or(|avoided| !avoided.contains(*home))
+                && (remote.avoided()).is_none_or(|avoided| !avoided.contains(home.slot))
         };
         let home = self.last.take().filter(is_lower);
-        let home = home.unwrap_or((slot, address, now_tick + COMMON_HOME_TICKS));
-        &self.last.insert(home).1
+        let home = home.unwrap_or(Home {
+            slot,
+            address,
+            until_tick: now_tick + COMMON_HOME_TICKS,
+        });
+        &self.last.insert(home).address
     }
 }
 

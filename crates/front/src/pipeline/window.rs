@@ -11,7 +11,7 @@
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// So much may always be in flight.
+    /// The cost that may be in flight even if nothing was answered lately.
     pub(super) cost_min: usize,
     cost_in_flight: usize,
     /// The size in bytes of the recently answered batches. It decays with each tick.

@@ -15,8 +15,9 @@ pub(super) struct Distance {
     answered: u32,
     /// The probes that left while clients sent at most one command in a tick.
     sent_idle: u32,
-    /// The tick of the last probe, and the number of clients' commands until then.
-    last_sent: (u64, u64),
+    last_sent_tick: u64,
+    /// The number of clients' commands until the last probe.
+    last_sent_commands: u64,
 }
 
 impl Distance {
@@ -27,7 +28,7 @@ impl Distance {
 
     /// Returns true if a probe is due, and then counts it as sent.
     fn maybe_send(&mut self, now_tick: u64, commands: u64) -> bool {
-        let ticks = now_tick - self.last_sent.0;
+        let ticks = now_tick - self.last_sent_tick;
         let gap = if self.answered < FAR_PROBES {
             1
         } else {
@@ -36,9 +37,9 @@ impl Distance {
         let is_due = ticks >= u64::from(gap) * PROBE_TICKS
             && self.shortest_us.is_none_or(|us| us >= FAR_LINK_US);
         if is_due {
-            let is_idle = commands.saturating_sub(self.last_sent.1) <= ticks;
+            let is_idle = commands.saturating_sub(self.last_sent_commands) <= ticks;
             self.sent_idle = self.sent_idle.saturating_add(is_idle.into());
-            self.last_sent = (now_tick, commands);
+            (self.last_sent_tick, self.last_sent_commands) = (now_tick, commands);
         }
         is_due
     }
