@@ -18,6 +18,8 @@ pub(crate) struct Division {
     points: BTreeMap<GroupId, Point>,
     /// The time limit in ms that was enough for a step of the last pause of writes.
     pub(crate) pause_ms: u64,
+    /// The longest time in ms that a read has lately waited for its admission to a pause.
+    pub(crate) admission_ms: u64,
     /// The number of pauses of writes that this front end has asked for.
     pub(crate) pauses: u32,
 }
@@ -29,6 +31,7 @@ impl Default for Division {
             reset_tick: 0,
             points: BTreeMap::new(),
             pause_ms: PAUSE_MS_MIN,
+            admission_ms: 0,
             pauses: 0,
         }
     }
@@ -68,6 +71,7 @@ impl Division {
         if now_tick.is_multiple_of(DIVISION_TICKS) {
             (self.parts, self.reset_tick) = (vec![SlotSet::all()], now_tick);
             self.pause_ms = PAUSE_MS_MIN.max(self.pause_ms / 2);
+            self.admission_ms /= 2;
         }
     }
 }

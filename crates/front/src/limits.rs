@@ -271,7 +271,10 @@ pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
 
 /// How often a count, a listing or a search may conflict with writes before it pauses them. A pause may have
 /// to be waited for, so a quick read tries again without one.
-pub(crate) const UNPAUSED_TRIES_MAX: u32 = 3;
+pub(crate) const UNPAUSED_TRIES_MIN: u32 = 3;
+
+/// Replaces [`UNPAUSED_TRIES_MIN`] while pauses are in such demand that reads wait long for them.
+pub(crate) const UNPAUSED_TRIES_MAX: u32 = 10;
 
 /// The shortest time limit, in ms, that a read sets for a step of its pause of writes. The limit doubles each
 /// time that it proves too short, up to [`kvorum_kv::limits::PAUSE_MS_MAX`].

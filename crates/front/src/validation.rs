@@ -7,7 +7,7 @@
 //!    it began. This is the usual case, and costs no further request.
 //! 2. A second round (CHECK) finds that none has changed since it was read. They all held between the rounds.
 //! 3. One shard is written to, but all other results held from before the read until the second round. They
-//!    all held when that shard read. It must have had no lent keys, whose transaction it could have missed.
+//!    all held when that shard read. It must have lent no key in the scope, or it could miss a transaction.
 //!
 //! Otherwise the read is repeated. If several shards are written to all the time, no such moment exists, and
 //! no cut of their logs can replace it: a client may write to one shard because it saw another's reply. So
@@ -37,7 +37,7 @@ use crate::bugs;
 use crate::context::Context;
 use crate::dispatch::table::Owner;
 use crate::event::PortMode;
-use crate::limits::{SWEEP_TRIES_MAX, UNPAUSED_TRIES_MAX};
+use crate::limits::{SWEEP_TRIES_MAX, UNPAUSED_TRIES_MAX, UNPAUSED_TRIES_MIN};
 use crate::outcome::Outcome;
 use crate::request::Call;
 
@@ -86,7 +86,12 @@ pub(crate) struct Validation {
     /// The validities that the shards have reported in `round`. A shard that has given up waiting has none.
     checks: Vec<Validity>,
     error: Option<Vec<u8>>,
+    /// The attempts that have failed, and how many of them were repeated without asking for a pause.
     failures: u32,
+    repeats: u32,
+    /// The tick at which the first attempt began, and that at which the wait for admission did.
+    first_tick: u64,
+    asked_tick: u64,
     /// The token of this attempt's pause; 0 without one.
     token: u64,
     /// The shards that are asked in each round, each by one of its slots.
@@ -118,6 +123,9 @@ impl Validation {
             checks: Vec::new(),
             error: None,
             failures: 0,
+            repeats: 0,
+            first_tick: cx.env.now_tick,
+            asked_tick: 0,
             token: 0,
             shards: Vec::new(),
             pause_ms: cx.division.pause_ms,
@@ -208,6 +216,8 @@ impl Validation {
             (Round::Admit, false) => self.begin_round(cx, call, Round::Admit),
             (Round::Check, _) | (_, false) => self.try_again(cx, call),
             (Round::Admit, true) => {
+                let waited_ms = cx.env.ms_since(self.asked_tick);
+                cx.division.admission_ms = cx.division.admission_ms.max(waited_ms);
                 cx.division.pauses = cx.division.pauses.wrapping_add(1);
                 let process = u64::from(cx.env.config.process_hash() | 1);
                 self.token = process << 32 | u64::from(cx.division.pauses);
@@ -264,7 +274,8 @@ impl Validation {
         (self.token, self.failures) = (0, self.failures + 1);
         if was_paused {
             self.pause_ms = PAUSE_MS_MAX.min(2 * self.pause_ms);
-        } else if self.failures < UNPAUSED_TRIES_MAX && attempt_ms <= cx.env.config.tick_ms {
+        } else if self.is_repeat_quicker(cx, attempt_ms) {
+            self.repeats += 1;
             return self.read_again(cx);
         }
         if self.is_serial() && self.round == Round::Check {
@@ -276,10 +287,19 @@ impl Validation {
             }
             self.pause_ms = (2 * attempt_ms).clamp(self.pause_ms, PAUSE_MS_MAX);
         }
-        match self.failures < SWEEP_TRIES_MAX {
+        self.asked_tick = cx.env.now_tick;
+        match self.failures - self.repeats < SWEEP_TRIES_MAX {
             true => self.begin_round(cx, call, Round::Admit),
             false => Progress::Failed(RESTLESS.to_vec()),
         }
+    }
+
+    /// Returns true if another attempt without a pause will probably end sooner than one with it. A read
+    /// spends as long on such attempts as others have lately waited for their admission.
+    fn is_repeat_quicker(&self, cx: &Context, attempt_ms: u64) -> bool {
+        self.failures < UNPAUSED_TRIES_MIN && attempt_ms <= cx.env.config.tick_ms
+            || self.failures < UNPAUSED_TRIES_MAX
+                && cx.env.ms_since(self.first_tick) < cx.division.admission_ms
     }
 
     /// Begins another attempt.

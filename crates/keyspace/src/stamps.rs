@@ -40,7 +40,7 @@ pub struct Validity {
     pub changed: Index,
     /// The last log entry that was fully applied at the time of the read.
     pub point: Point,
-    /// True if keys were lent at the time of the read, so that it may lack a committed transaction.
+    /// True if some of the read's keys were lent at its time, so that it may lack a committed transaction.
     pub has_locks: bool,
 }
 

@@ -180,6 +180,9 @@ pub const MARK_MS_MAX: u64 = 2000;
 /// some round trips between continents. A longer request is cut to this.
 pub const PAUSE_MS_MAX: u64 = 1000;
 
+/// A search examines so many lent keys. If there are more, it assumes that one of them belongs to its index.
+pub(crate) const LENT_KEYS_EXAMINED_MAX: usize = 256;
+
 /// How long a shard keeps its part of a cluster-wide snapshot unless it is renewed, in milliseconds. A shard
 /// holds only a few snapshots, so those of a dead client must expire soon.
 pub const MARK_LIFE_MS: u64 = 40_000;

@@ -38,7 +38,8 @@ impl<D> Keyspace<D> {
     }
 
     /// Returns the validity of a read that depends on keys whose last write was at the log index `written`.
-    pub fn validity(&self, written: Index) -> Validity {
+    /// `has_locks` says whether any of them is lent.
+    pub fn validity(&self, written: Index, has_locks: bool) -> Validity {
         let stamps = &self.table().stamps;
         Validity {
             // A key that has expired and is still stored may have vanished with any entry's timestamp.
@@ -47,7 +48,7 @@ impl<D> Keyspace<D> {
                 false => written.max(stamps.bulk_change),
             },
             point: stamps.applied(),
-            has_locks: !self.loans().locks().is_empty(),
+            has_locks,
         }
     }
 

@@ -404,6 +404,10 @@ impl Maintained {
         }
     }
 
+    pub(crate) fn covers(&self, name: &[u8]) -> bool {
+        key_in(name).is_some_and(|key| self.index.definition().covers(key))
+    }
+
     /// Returns the keys that a search must evaluate without the index, or `None` if it must scan all keys.
     pub(crate) fn unindexed_keys(&self) -> Option<Vec<Name>> {
         let keys = self.dirty.iter().chain(&self.postponed).cloned();

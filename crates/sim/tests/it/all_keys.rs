@@ -1,13 +1,16 @@
 //! Flushes, counts, listings and searches are atomic over shards, and seldom pause writes.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use kvorum_sim::bugs;
+use kvorum_sim::cluster::options::Options;
+use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
 
-use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, stage, tell};
+use crate::scenes::{ask, at_primary, counted, lock_c, move_key, options, outcome, stage, tell};
 
 const INDEX: &str = "FT.CREATE i SCHEMA n NUMERIC";
 const SUM: &str = "FT.AGGREGATE i * GROUPBY 0 REDUCE SUM 1 @n AS sum";
@@ -240,6 +243,52 @@ fn a_read_of_data_that_nobody_writes_asks_each_shard_once() {
             // Node 1 leads one of the three shards.
             assert_eq!(sent(), before.map(|before| before + 2), "{read}");
         }
+    });
+}
+
+#[test]
+fn a_search_waits_only_for_the_lent_keys_of_its_index() {
+    for (prefix, reply) in [("doc", "1 sum 5"), ("c", "")] {
+        Ring::run(options(3), async |ring| {
+            let client = ring.connect(3);
+            let setup = format!("FT.CREATE i PREFIX 1 {prefix} SCHEMA n NUMERIC; HSET doc n 5");
+            ask(&client, &format!("{setup}; {SUM}")).await;
+            lock_c(ring).await;
+            client.tell(&[SUM]);
+            ring.sent_within(50).await;
+            assert_eq!(Reply::Array(client.received().await).args(), reply);
+        });
+    }
+}
+
+#[test]
+fn searches_beside_a_few_writes_seldom_wait_for_a_pause() {
+    let far = Options {
+        latency: Duration::from_millis(4),
+        ..options(3)
+    };
+    Ring::run(far, async |ring| {
+        ask(&ring.connect(1), INDEX).await;
+        let times_us = Rc::new(RefCell::new(Vec::new()));
+        for number in 0..1500 {
+            let (client, times_us) = (ring.connect(number % 3 + 1), Rc::clone(&times_us));
+            let world = ring.cluster.world.clone();
+            ring.cluster.world.spawn(async move {
+                client.say(&format!("HSET k{number} n {number}")).await;
+                let since = world.now();
+                let search = format!("FT.SEARCH i @n:[{number},{number}] NOCONTENT");
+                assert_eq!(client.say(&search).await, format!("1 k{number}"));
+                times_us.borrow_mut().push(world.now().0 - since.0);
+                client.close();
+            });
+            ring.sent_within(20).await;
+        }
+        ring.sent_within(3_000).await;
+        let slow = (times_us.borrow().iter())
+            .filter(|us| **us > 300_000)
+            .count();
+        assert_eq!(times_us.borrow().len(), 1500);
+        assert!(slow < 30, "{slow}");
     });
 }
 

@@ -24,7 +24,9 @@ use kvorum_resp::{Args, Replies};
 use kvorum_search::blocks_in;
 
 use super::sweep::{self, Sweeping, covers_read, of_slots};
-use crate::limits::PAUSE_MS_MAX;
+use crate::command::search::message::Question;
+use crate::command::search::{is_shard_search, rows};
+use crate::limits::{LENT_KEYS_EXAMINED_MAX, PAUSE_MS_MAX};
 use crate::spec::{Flags, Group, Spec};
 use crate::state::Keyspace;
 use crate::state::indexes::{DATABASE, with_indexes};
@@ -125,8 +127,41 @@ impl<'a> Scope<'a> {
             Self::Index(name) => with_indexes(keyspace, |all| Some(all.get(name)?.changed)),
             Self::Documents(encoded) => unchanged_since(keyspace, encoded),
         };
-        keyspace.validity(written.unwrap_or(keyspace.current_entry()))
+        let written = written.unwrap_or(keyspace.current_entry());
+        keyspace.validity(written, self.has_lent_keys(keyspace))
     }
+
+    /// Returns false if no key that this data depends on is lent to another shard.
+    fn has_lent_keys(self, keyspace: &Keyspace) -> bool {
+        let locks = keyspace.loans().locks();
+        let Self::Index(index) = self else {
+            return !locks.is_empty();
+        };
+        let mut names = locks.values().flat_map(|lock| lock.wants.keys.keys());
+        !locks.is_empty()
+            && (locks.values().any(|lock| lock.wants.is_all())
+                || with_indexes(keyspace, |all| {
+                    all.get(index).is_none_or(|one| {
+                        (names.by_ref().take(LENT_KEYS_EXAMINED_MAX)).any(|name| one.covers(name))
+                    })
+                })
+                || names.next().is_some())
+    }
+}
+
+/// Returns true if a read of all keys must wait for lent keys. A search waits only for those of its index.
+#[must_use]
+pub fn meets_lent_keys(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+    let scope = match spec.operation {
+        CHECK => Scope::decode(args.get(2)),
+        _ if is_shard_search(spec)
+            && let Ok(question) = Question::decode(args.get(1)) =>
+        {
+            Scope::Index(rows::resolve(keyspace.catalog(), question.name).0)
+        }
+        _ => Scope::Values,
+    };
+    scope.has_lent_keys(keyspace)
 }
 
 /// What a request asks of a primary's pause of writes.

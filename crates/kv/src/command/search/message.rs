@@ -23,7 +23,7 @@ pub struct Question<'a> {
     version: u64,
     row_hash: u64,
     pub(super) verifies: bool,
-    pub(super) name: &'a [u8],
+    pub(crate) name: &'a [u8],
     pub(super) request: &'a [u8],
 }
 
@@ -64,7 +64,7 @@ impl<'a> Question<'a> {
         [b"KVORUM.SEARCH".to_vec(), out]
     }
 
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         Ok(Self {
             version: reader.varint("version")?,

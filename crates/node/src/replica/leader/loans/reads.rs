@@ -14,6 +14,7 @@ use kvorum_front::limits::{SMALL_READ_BYTES, UNREAD_REPLIES};
 use kvorum_front::{Origin, ReplyTo, RequestKey, RequestRefusal};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
+use kvorum_kv::validation::meets_lent_keys;
 use kvorum_kv::{
     Keys, Keyspace, Reach, Spec, Terms, burst, finds_keys, keys_of, meets_all_locks, pace_of,
 };
@@ -177,7 +178,7 @@ impl LoanDriver {
             return Checked::Gone;
         }
         let mut is_locked = !loans.locks().is_empty()
-            && (meets_all_locks(spec)
+            && (meets_all_locks(spec) && meets_lent_keys(keyspace, spec, args)
                 || keys_of(spec, args).any(|name| loans.lock_on(name).is_some()));
         is_locked = is_locked && !keyspace.has_planted(bug_of(spec, at));
         match is_step(keyspace, spec, args, clients) || is_locked {
