@@ -191,7 +191,7 @@ impl Pipelines {
             self.queues.end_flight(id);
         }
         if env.now_tick == bursts.scripts_alone_until_tick {
-            self.recall_lone_writes();
+            self.regroup_lone_writes(cx);
         }
     }
 
@@ -235,13 +235,13 @@ impl Pipelines {
         groups: &dyn Groups,
     ) {
         let mut waiting = self.bursts.waiting.remove(&route).unwrap_or_default();
-        let cost_min = match route.1 {
-            Sharing::Scripts if !cx.dispatcher.remote.has_far_node() => SCRIPT_WINDOW_COST_MIN,
-            _ => BURST_WINDOW_COST_MIN,
-        };
+        let are_near_scripts = route.1 == Sharing::Scripts && !cx.dispatcher.remote.has_far_node();
         let window = (self.bursts.windows.entry(route))
-            .or_insert_with(|| Window::new(cost_min, cx.env.deadline_tick()));
-        window.cost_min = cost_min;
+            .or_insert_with(|| Window::new(0, cx.env.deadline_tick()));
+        window.cost_min = match are_near_scripts {
+            true => SCRIPT_WINDOW_COST_MIN,
+            false => BURST_WINDOW_COST_MIN,
+        };
         let (count, cost) = self
             .queues
             .fitting(&waiting, BURST_COST_MAX.min(2 * window.size()));
@@ -255,6 +255,9 @@ impl Pipelines {
                 self.queues[id].extend_deadline(tick);
             }
         }
+        // The bursts of rivals run one after the other, and a small one takes as many commits as a large one.
+        let are_rivals = are_near_scripts && self.contention.is_high(cx);
+        let cost = cost.max(SCRIPT_WINDOW_COST_MIN * usize::from(are_rivals));
         window.sent(cost);
         self.send_burst(cx, waiting, Some((route, cost)), is_epoch, groups);
     }

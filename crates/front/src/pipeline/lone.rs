@@ -164,6 +164,23 @@ impl Pipelines {
         });
     }
 
+    /// Lets the writes that still wait for room share a burst again. Otherwise one dissolved burst could keep
+    /// them apart for ever:
+    ///
+    /// 1. Its writes go one by one, each as slowly as the whole burst.
+    /// 2. The next burst waits behind them, times out, and is dissolved too.
+    pub(super) fn regroup_lone_writes(&mut self, cx: &Context) {
+        for (pair, waiting) in &self.lone_writes.waiting {
+            let renewed = self.lone_writes.windows[pair].0.renewed_deadline();
+            for id in waiting {
+                let queue = &mut self.queues[*id];
+                queue.window = queue.window.max(1);
+                queue.extend_deadline(cx.clients.get(id.0).and(renewed).unwrap_or(0));
+            }
+        }
+        self.recall_lone_writes();
+    }
+
     /// Puts the commands that wait for room back into their connections' queues.
     pub(super) fn recall_lone_writes(&mut self) {
         for id in self.lone_writes.take_waiters(|_| true) {

@@ -1,6 +1,7 @@
 //! Crowds of clients that write over shards: they share loans, and hold up few others.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -70,13 +71,21 @@ fn a_crowd_of_scripts_on_the_same_keys_shares_its_loans() {
     });
 }
 
-#[test]
-fn a_crowd_of_scripts_on_large_values_shares_its_round_trips() {
+/// Waits for so many milliseconds, of which the disks sync only in the last.
+async fn delay_syncs(ring: &Ring, ms: u64) {
+    let until = ring.cluster.world.now() + Duration::from_millis(ms - 1);
+    (ring.cluster.hosts().iter()).for_each(|host| host.hang_disk(until));
+    ring.sent_within(ms).await;
+}
+
+/// Runs a scene that sends 300 scripts, each of which changes a large value in every shard.
+fn with_large_values(scene: impl AsyncFn(&Ring, &str)) {
     const FILL: &str = "for\ti=1,20000\tdo\tredis.call('ZADD',KEYS[1],0,i)\tend";
     const RAISE: &str =
         "for\t_,key\tin\tipairs(KEYS)\tdo\tredis.call('ZINCRBY',key,1,7)\tend\treturn\t1";
     let options = Options {
         has_remote_keys: true,
+        segment_bytes: 1 << 20,
         ..options(3)
     };
     Ring::run(options, async |ring| {
@@ -84,16 +93,49 @@ fn a_crowd_of_scripts_on_large_values_shares_its_round_trips() {
         for key in ["a", "b", "c"] {
             ask(&client, &format!("EVAL {FILL} 1 {key}")).await;
         }
-        let (before, line) = (
-            counted(ring, |of| of.loans),
-            format!("EVAL {RAISE} 3 a b c"),
-        );
-        assert_served(ring, &crowd(ring, &[1, 2, 3], 300, &line)).await;
+        scene(ring, &format!("EVAL {RAISE} 3 a b c")).await;
+        let scores = ask(&client, "ZSCORE a 7; ZSCORE b 7; ZSCORE c 7").await;
+        assert_eq!(scores, "300 300 300");
+    });
+}
+
+#[test]
+fn a_crowd_of_scripts_on_large_values_shares_its_round_trips() {
+    with_large_values(async |ring, line| {
+        let before = counted(ring, |of| of.loans);
+        assert_served(ring, &crowd(ring, &[1, 2, 3], 300, line)).await;
         let loans = counted(ring, |of| of.loans) - before;
         // Alone, each script would need two loans or more.
         assert!(loans < 300, "{loans}");
-        let scores = ask(&client, "ZSCORE a 7; ZSCORE b 7; ZSCORE c 7").await;
-        assert_eq!(scores, "300 300 300");
+    });
+}
+
+#[test]
+fn scripts_share_bursts_again_after_a_stall_has_dissolved_them() {
+    with_large_values(async |ring, line| {
+        let clients = crowd(ring, &[1, 2, 3], 300, line);
+        for ms in [400; 5].into_iter().chain([20; 200]) {
+            delay_syncs(ring, ms).await;
+        }
+        for client in &clients {
+            assert_eq!(Reply::Array(client.received().await).args(), "1");
+        }
+    });
+}
+
+#[test]
+fn scripts_that_arrive_faster_than_they_run_alone_share_bursts() {
+    with_large_values(async |ring, line| {
+        let mut clients = VecDeque::new();
+        for node in (1..=3).cycle().take(300) {
+            clients.extend(crowd(ring, &[node], 1, line));
+            delay_syncs(ring, 20).await;
+            if clients.len() > 50 {
+                let second_old = clients.pop_front().unwrap();
+                assert_eq!(Reply::Array(second_old.received().await).args(), "1");
+            }
+        }
+        assert_served(ring, clients.make_contiguous()).await;
     });
 }
 
