@@ -12,6 +12,8 @@ from processes import BenchError, require, run, temporary_directory
 
 # rounds.c gives up on a silent server after 30 s, except while it connects.
 ROUNDS_OVERRUN_SECONDS_MAX = 60
+# At the end each client waits for its last round. The server must answer at least so many of those in a second.
+LAST_ROUNDS_RATE_MIN = 10
 
 
 class Timing(NamedTuple):
@@ -80,7 +82,8 @@ class Generator(NamedTuple):
     def send(self, ports: Sequence[int], exchange: Exchange, seconds: float) -> Answered:
         """With negative seconds, the clients leave at the end without waiting for their replies."""
         flags = [",".join(map(str, ports)), self.clients, self.keys, seconds, exchange.reply_lines]
-        output = run(self.program, *flags, *exchange.words(), timeout=abs(seconds) + ROUNDS_OVERRUN_SECONDS_MAX)
+        timeout = abs(seconds) + ROUNDS_OVERRUN_SECONDS_MAX + self.clients / LAST_ROUNDS_RATE_MIN
+        output = run(self.program, *flags, *exchange.words(), timeout=timeout)
         exchanges, taken, used = map(float, output.split())
         return Answered(int(exchanges), taken, used / taken)
 
