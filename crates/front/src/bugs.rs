@@ -120,4 +120,10 @@ kvorum_base::bugs! {
     UNTRUSTED_BATCH_LOGGED = "untrusted-batch-logged",
     /// A blocking pop in a batch takes an element for which another client is blocked.
     POP_PASSES_WAITER = "pop-passes-waiter",
+    /// A client moves between the event loop and a front thread while its requests are in flight.
+    CLIENT_MOVED_BUSY = "client-moved-busy",
+    /// CLIENT KILL misses a client that is on a front thread, or on its way back.
+    MOVING_CLIENT_MISSED = "moving-client-missed",
+    /// Local reads ignore what the clients of front threads have written.
+    STAMPS_PER_THREAD = "stamps-per-thread",
 }

@@ -15,6 +15,8 @@ use crate::dispatch::table::{Class, Owner, Replica, SubRequest};
 use crate::division::Division;
 use crate::env::Env;
 use crate::event::PortMode;
+use crate::mail::{LOOP, Letter, Outboxes, large_bytes};
+use crate::outcome::Outcome;
 use crate::request::{Call, Cause, RequestId};
 
 #[derive(Default, Debug)]
@@ -23,6 +25,7 @@ pub(crate) struct Context {
     pub(crate) clients: Clients,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) division: Division,
+    pub(crate) outboxes: Outboxes,
 }
 
 impl Context {
@@ -80,7 +83,7 @@ impl Context {
         if let Some(client) = self.clients.get_mut(request_id.conn) {
             client.request_bytes += request.args.memory_bytes();
             if matches!(owner, Owner::Speculation(..)) {
-                return self.dispatcher.push(request, self.env.now_tick);
+                return self.dispatch(request);
             }
             // The front end parses the replies to these kinds of sub-requests itself, so they stay in RESP2.
             if !matches!(
@@ -109,7 +112,22 @@ impl Context {
                 _ => Replica::Primary,
             };
         }
-        self.dispatcher.push(request, self.env.now_tick);
+        self.dispatch(request);
+    }
+
+    fn dispatch(&mut self, request: SubRequest) {
+        match self.env.is_thread() {
+            true => self.outboxes.post(LOOP, Letter::Request(Box::new(request))),
+            false => self.dispatcher.push(request, self.env.now_tick),
+        }
+    }
+
+    /// Returns a finished sub-request to the front thread that has made it.
+    pub(crate) fn answer_thread(&mut self, request: SubRequest, outcome: &Outcome<'_>) {
+        if let Outcome::Done(reply) = outcome {
+            self.clients.memory.mailed_bytes += large_bytes(reply);
+        }
+        (self.outboxes).answer(request, outcome, &self.clients.memory.passing);
     }
 
     /// Returns a finished sub-request's bytes to its client's quota. Call it before replying to the client.

@@ -13,9 +13,19 @@ use crate::settings::Tuning;
 use crate::staleness::Staleness;
 use crate::statistics::counters::{Counters, Rates};
 
+/// The thread that runs a front end.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Seat {
+    #[default]
+    Loop,
+    ThreadOfNode,
+    ThreadOfRouter,
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct Env {
     pub(crate) config: Config,
+    pub(crate) seat: Seat,
     pub(crate) now_tick: u64,
     /// The time of the last [`crate::Event::Moment`], widened to 64 bits so that it does not wrap.
     pub(crate) now_us: u64,
@@ -52,8 +62,19 @@ pub(crate) struct Env {
 }
 
 impl Env {
+    /// Returns true for a front end without groups: a router's, or that of any front thread.
     pub(crate) fn is_router(&self) -> bool {
         self.config.own_address.is_none()
+    }
+
+    #[inline]
+    pub(crate) fn is_thread(&self) -> bool {
+        self.seat != Seat::Loop
+    }
+
+    /// Returns true in one tick of each second.
+    pub(crate) fn begins_second(&self) -> bool {
+        self.ms_since(0) % 1000 < self.config.tick_ms
     }
 
     /// Widens a wrapping 32-bit microsecond time to 64 bits. That time must not be before `self.now_us`.

@@ -104,6 +104,9 @@ pub enum Effect {
     LinkOutput(LinkId),
     /// Close the link at once. No [`Event::LinkDown`] is expected for it.
     HangUp(LinkId),
+    /// There may be mail for the front thread with this index, or on a thread for the event loop: send it
+    /// (`Front::take_mail`), with the sockets of its clients.
+    Mail(usize),
     /// Read the ACL file for this client; then send [`Event::UsersFile`].
     ReadUsers(ConnId),
     /// Replace the ACL file with this text; then send [`Event::UsersFile`].
@@ -133,6 +136,6 @@ pub struct Process {
     pub writes: u64,
     /// The number of iterations of the event loop.
     pub turns: u64,
-    /// True if other threads serve the clients' sockets.
-    pub has_io_threads: bool,
+    /// True if front threads take clients.
+    pub has_threads: bool,
 }

@@ -11,6 +11,7 @@
 //! | `local_reads`, `links`, `status` | more parts, and their status |
 //! | `validation` | makes a read of all keys atomic over shards |
 //! | `context` | the state that the parts share |
+//! | `mail` | the letters between an event loop and its front threads |
 //! | `dispatch` | sub-requests in flight, retries, deadlines |
 //! | `connection` | protocol state, login, database, MULTI queue, order of replies |
 //! | `backend` | delivery: to the groups here, or over links |
@@ -52,6 +53,7 @@ mod info;
 pub mod limits;
 mod links;
 mod local_reads;
+mod mail;
 mod merge;
 mod monitor;
 mod outcome;
@@ -87,6 +89,7 @@ pub use event::{Effect, Event, LinkId, PortMode, Process};
 pub use feeds::source::ChangedBy;
 pub use front::Front;
 pub use info::{human, put_lines};
+pub use mail::Mail;
 pub use outcome::{Outcome, Reason, RequestRefusal};
 pub use pacer::Pacer;
 pub use pause::Stall;

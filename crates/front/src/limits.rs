@@ -702,6 +702,10 @@ pub(crate) const UNREAD_SEARCH_TICKS_MAX: u64 = 3_000;
 pub const UNREAD_REPLIES: &str = "TRYAGAIN replies that clients have not read fill the memory for large \
     reads; nothing was read. See 'omem' in CLIENT LIST";
 
+/// The most requests that suit a front thread which a client must send in a row before it moves there again.
+/// A move costs about as much as ten requests.
+pub(crate) const SETTLING_REQUESTS_MAX: u16 = 1000;
+
 /// The most keys in each DEL that FT.DROPINDEX DD sends. They must fit into one cross-shard transaction, in
 /// case a slot moves meanwhile.
 pub(crate) const DELETE_KEYS_MAX: usize = 256;

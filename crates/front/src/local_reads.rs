@@ -27,7 +27,8 @@ use std::borrow::Cow;
 
 use kvorum_base::Planted;
 use kvorum_base::name::{database_of, name_of};
-use kvorum_kv::{WARM_KEYS_MAX, keys_of, slot_of_keys};
+use kvorum_kv::{Spec, WARM_KEYS_MAX, keys_of, slot_of_keys};
+use kvorum_resp::Args;
 use kvorum_resp::peek::second_args;
 
 use crate::backend::local::{Groups, LocalRead};
@@ -35,6 +36,7 @@ use crate::bugs;
 use crate::connection::Clients;
 use crate::connection::client::Client;
 use crate::context::Context;
+use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::OUTPUT_BYTES_PAUSE;
 use crate::request::Call;
@@ -84,6 +86,27 @@ impl Reader {
     }
 }
 
+impl<'a> LocalRead<'a> {
+    #[inline]
+    pub(crate) fn new(
+        env: &'a Env,
+        clients: &Clients,
+        (spec, args): (&'static Spec, Args<'a>),
+        age_ms_max: u32,
+        stamp_us: u64,
+    ) -> Self {
+        Self {
+            spec,
+            args,
+            age_ms_max,
+            stamp_us,
+            now: (env.now_us.max(env.clocks_us), env.wall),
+            ranges: &env.ranges,
+            reply_bytes: clients.reply_bytes,
+        }
+    }
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct LocalReads {
     /// True if the last request was a read that was answered at once.
@@ -100,6 +123,7 @@ impl LocalReads {
         groups: &mut dyn Groups,
     ) -> bool {
         call.spec.is_read()
+            && !cx.env.is_thread()
             && (cx.clients.stamps.is_on() || groups.has_sole_voter())
             && self.answer(cx, call, groups)
     }
@@ -119,15 +143,7 @@ impl LocalReads {
             }
             _ => (0, 0),
         };
-        let read = LocalRead {
-            spec,
-            args,
-            age_ms_max,
-            stamp_us,
-            now: (env.now_us.max(env.clocks_us), env.wall),
-            ranges: &env.ranges,
-            reply_bytes: clients.reply_bytes,
-        };
+        let read = LocalRead::new(env, clients, (spec, args), age_ms_max, stamp_us);
         let Some(keyspace) = groups.state_for(&read) else {
             return false;
         };

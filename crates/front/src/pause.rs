@@ -90,6 +90,11 @@ impl Pause {
         }
     }
 
+    /// On a front thread: adopts the count of the event loop.
+    pub(crate) fn follow(&mut self, ticks: u64) {
+        self.contact_ticks = ticks;
+    }
+
     pub(crate) fn own(&self) -> Stall {
         Stall {
             ticks: self.own_ticks,

@@ -127,6 +127,8 @@ pub(crate) enum Cause {
     Broadcast,
     /// Is or follows a [tentative](crate::pipeline::tentative) command, which may block for any time.
     Tentative,
+    /// Has not been checked yet, and waits until its client has moved from a front thread to the event loop.
+    Loop,
 }
 
 /// `Ok` if a request is answered or in flight. `Err` if it must wait, and nothing of it has happened.

@@ -1,4 +1,4 @@
-//! The core of a router process: a front end without groups.
+//! The core of a router process, and of a front thread: a front end without groups.
 
 use crate::backend::local::NoGroups;
 use crate::config::Config;
@@ -14,6 +14,11 @@ impl RouterCore {
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self(Front::new(config))
+    }
+
+    /// Returns the core of a new front thread for the event loop that has `front`.
+    pub fn thread_of(front: &mut Front) -> Self {
+        Self(front.add_thread())
     }
 
     pub fn step(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {

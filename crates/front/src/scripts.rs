@@ -30,6 +30,10 @@ pub(crate) struct Scripts {
     by_use: BTreeMap<u64, Vec<u8>>,
     bytes: usize,
     uses: u64,
+    /// How often the cache was emptied.
+    pub(crate) flushes: u64,
+    /// On a front thread: the scripts that the event loop has yet to get.
+    news: Option<Vec<Arc<[u8]>>>,
 }
 
 impl Scripts {
@@ -49,8 +53,27 @@ impl Scripts {
         self.uses += 1;
         let key = hash.clone().into_bytes();
         self.by_use.insert(self.uses, key.clone());
-        self.known.insert(key, (text.into(), self.uses));
+        let text = Arc::from(text);
+        self.news
+            .iter_mut()
+            .for_each(|news| news.push(Arc::clone(&text)));
+        self.known.insert(key, (text, self.uses));
         hash
+    }
+
+    pub(crate) fn keep_news(&mut self) {
+        self.news = Some(Vec::new());
+    }
+
+    pub(crate) fn take_news(&mut self) -> Vec<Arc<[u8]>> {
+        self.news.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Caches a script that the event loop has already.
+    pub(crate) fn learn_quietly(&mut self, text: &[u8]) {
+        let news = self.news.take();
+        self.learn(text);
+        self.news = news;
     }
 
     /// Returns the script with this hex hash, in upper or lower case, and marks the script as recently used.
@@ -65,8 +88,12 @@ impl Scripts {
         Some(Arc::clone(text))
     }
 
+    pub(crate) fn text_of(&self, hash: &[u8]) -> Option<&[u8]> {
+        self.known.get(&*lower_case(hash)).map(|(text, _)| &**text)
+    }
+
     pub(crate) fn has(&self, hash: &[u8]) -> bool {
-        self.known.contains_key(&*lower_case(hash))
+        self.text_of(hash).is_some()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -78,7 +105,11 @@ impl Scripts {
     }
 
     pub(crate) fn forget(&mut self) {
-        *self = Self::default();
+        *self = Self {
+            flushes: self.flushes + 1,
+            news: self.news.take(),
+            ..Self::default()
+        };
     }
 
     /// Rewrites an EVALSHA as an EVAL if its script is cached. For an EVAL, only caches the script.

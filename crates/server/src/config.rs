@@ -90,7 +90,7 @@ pub struct Settings {
     pub max_clients: u32,
     /// The number of cores that the node uses; at least 1.
     pub threads: u16,
-    /// True if the operator gave no `--threads`. I/O threads then work only under load.
+    /// True if the operator gave no `--threads`. Front threads then work only under load.
     pub threads_on_demand: bool,
     /// The memory limit for data, in bytes; `None` for no limit.
     pub max_memory: Option<u64>,

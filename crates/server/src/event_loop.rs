@@ -36,7 +36,7 @@ use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
 use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{
-    Host, Keeper, Options, Sockets, TICK, Wakeup, relay_input, run_driver, runtime, tick,
+    Host, Keeper, Options, Sockets, TICK, Wakeup, await_mail, run_driver, runtime, tick,
 };
 use crate::step_threads::StepThreads;
 
@@ -136,7 +136,7 @@ pub fn run(parts: Parts) -> io::Result<End> {
     let (end, event_loop) = end?;
     let core = &mut *event_loop.core();
     if end == End::Shutdown {
-        core.sockets.io.stop();
+        core.sockets.post.stop_threads();
     }
     core.disk.discard(core.sockets.host.take_states());
     Ok(end)
@@ -146,7 +146,7 @@ impl EventLoop {
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
         let (node, effects) = (parts.started.node, parts.started.effects);
         let steps = StepThreads::new(parts.sockets.threads, parts.available_bytes, parts.mailbox);
-        let sockets = Sockets::new(node, effects, parts.sockets, parts.metrics.sockets.clone())?;
+        let sockets = Sockets::start(node, effects, parts.sockets, parts.metrics.sockets.clone())?;
         let wakeup = sockets.wakeup.clone();
 
         let core = Core {
@@ -191,7 +191,7 @@ impl EventLoop {
         }
         tokio::task::spawn_local(accept_peers(event_loop.clone(), listener));
         tokio::task::spawn_local(tick(event_loop.clone()));
-        tokio::task::spawn_local(relay_input(event_loop.clone()));
+        tokio::task::spawn_local(await_mail(event_loop.clone()));
         tokio::task::spawn_local(relay(event_loop.clone(), parts.mail_wake));
         Ok(event_loop)
     }
@@ -292,7 +292,7 @@ impl Core {
     /// Runs one iteration of the event loop. Returns `Some` if the loop must end.
     fn turn(&mut self, event_loop: &Rc<EventLoop>) -> Option<End> {
         self.synced_in_turn = false;
-        self.sockets.begin_turn();
+        self.sockets.begin_turn(event_loop);
         while let Ok(mail) = self.mail.try_recv() {
             self.take(mail);
             if self.end.is_some() {
@@ -439,7 +439,7 @@ impl Core {
             {
                 let turn = Turn {
                     peers: !self.mesh.is_empty(),
-                    has_threads: self.sockets.io.is_on(),
+                    has_threads: self.sockets.post.are_threads_used(),
                     ..Turn::default()
                 };
                 let append = Append {

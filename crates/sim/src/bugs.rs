@@ -12,3 +12,10 @@ kvorum_base::bugs! {
     /// A node whose directory was emptied starts under its old id.
     WIPED_NODE_RETURNS = "wiped-node-returns",
 }
+
+kvorum_base::bugs! {
+    /// The bugs of the simulated machines that only hand-written race scenarios catch.
+    OF_SIM_ALONE:
+    /// A front thread runs the bytes that it has read before it takes its mail.
+    MAIL_AFTER_BYTES = "mail-after-bytes",
+}

@@ -43,6 +43,7 @@ kvorum-sim --caches ...                                     either, with client 
 kvorum-sim --local-reads ...                                either, with reads of bounded staleness
 kvorum-sim --workers ...                                    either, with blocked workers on many queues
 kvorum-sim --healing ...                                    either, with writers that never stop
+kvorum-sim --threads ...                                    any of these, with front threads
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   must catch injected bugs (feature `planted`)
 
@@ -53,6 +54,7 @@ struct Args {
     first: u64,
     jobs: u64,
     is_traced: bool,
+    has_threads: bool,
     /// The flag that selects the workload, such as ` --loans`, with a leading space; empty for the default.
     about: &'static str,
     planted: Option<String>,
@@ -61,7 +63,7 @@ struct Args {
 
 impl Args {
     fn options(&self, seed: u64) -> Options {
-        match (self.dangers_of, self.about) {
+        let options = match (self.dangers_of, self.about) {
             (Some(bug), _) => planted::options(seed, bug),
             (_, " --loans") => Options::draw(seed).about_loans(),
             (_, " --marks") => Options::draw(seed).about_marks(),
@@ -77,6 +79,10 @@ impl Args {
             (_, " --workers") => Options::draw(seed).about_workers(),
             (_, " --healing") => Options::draw(seed).about_healing(),
             _ => Options::draw(seed),
+        };
+        Options {
+            front_threads: 2 * usize::from(self.has_threads),
+            ..options
         }
     }
 
@@ -92,6 +98,7 @@ impl Args {
             Mark::DocumentsOverShards => " --documents",
             Mark::SearchesVerified | Mark::SearchesAfterEviction => " --search",
             Mark::LargeWrites | Mark::WritePauses => " --databases",
+            Mark::ClientsMoved | Mark::ThreadsPaused => return self.has_threads,
             Mark::StaleReads => " --local-reads",
             _ if Mark::OF_CACHES.contains(&mark) => " --caches",
             _ if Mark::OF_HEALING.contains(&mark) => " --healing",
@@ -107,6 +114,7 @@ fn parse() -> Result<Args, String> {
         first: fresh_seed(),
         jobs: 2,
         is_traced: false,
+        has_threads: false,
         about: "",
         planted: None,
         dangers_of: None,
@@ -115,6 +123,10 @@ fn parse() -> Result<Args, String> {
     while let Some(arg) = args.next() {
         if arg == "--trace" {
             parsed.is_traced = true;
+            continue;
+        }
+        if arg == "--threads" {
+            parsed.has_threads = true;
             continue;
         }
         if let Some(about) = [
@@ -236,7 +248,7 @@ fn judge(args: &Args) -> ExitCode {
         args.seeds as f64 * 60.0 / seconds,
     );
     // Print the commands that reproduce failures last, so that they survive a truncated log.
-    let about = args.about;
+    let about = [args.about, if args.has_threads { " --threads" } else { "" }].concat();
     for seed in &failures {
         println!("  cargo run --release -p kvorum-sim -- --seed {seed}{about} --trace");
     }

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rustls::{ClientConfig, ServerConfig};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::runtime::Handle;
@@ -291,14 +291,17 @@ impl Reader {
     ///
     /// # Errors
     /// If reading fails.
-    pub async fn peek(&mut self) -> io::Result<Option<u8>> {
-        let mut next = [0];
-        let Some(session) = self.session.clone() else {
-            return Ok((self.socket.peek(&mut next).await? == 1).then_some(next[0]));
-        };
-        let next = (self.read(&mut next).await? == 1).then_some(next[0]);
-        lock(&session).ahead = next;
-        Ok(next)
+    pub fn poll_peek(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Option<u8>>> {
+        let mut byte = [0];
+        let mut next = ReadBuf::new(&mut byte);
+        match self.session.clone() {
+            None => _ = ready!(self.socket.poll_peek(context, &mut next))?,
+            Some(session) => {
+                ready!(Pin::new(self).poll_read(context, &mut next))?;
+                lock(&session).ahead = next.filled().first().copied();
+            }
+        }
+        Poll::Ready(Ok(next.filled().first().copied()))
     }
 }
 

@@ -239,7 +239,8 @@ fn bytes_come_back_as_they_were_sent() {
         on_a_runtime(async {
             let socket = tokio::net::TcpStream::from_std(socket).expect("a socket");
             let mut stream = allowed(server.accept(socket).await);
-            assert_eq!(stream.reader.peek().await.expect("a byte"), Some(0));
+            let next = std::future::poll_fn(|context| stream.reader.poll_peek(context));
+            assert_eq!(next.await.expect("a byte"), Some(0));
             let (mut room, mut left) = (vec![0; 300_000], len);
             for size in [1, 300_000, 7, 16_384, 70_000].into_iter().cycle() {
                 let got = stream.read(&mut room[..size]).await.expect("read");

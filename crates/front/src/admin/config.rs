@@ -14,6 +14,7 @@ use crate::bugs;
 use crate::catalog::Change;
 use crate::connection::large::bulk_setting;
 use crate::context::Context;
+use crate::env::Seat;
 use crate::event::{Effect, PortMode};
 use crate::info::field;
 use crate::limits::DENIALS_MAX;
@@ -212,6 +213,7 @@ pub(crate) fn follow_staleness(cx: &mut Context) {
     let Context { env, clients, .. } = cx;
     let row = row_in(&env.catalog, LOCAL_READS).and_then(|text| str::from_utf8(text).ok());
     env.staleness = (row.and_then(|text| text.parse().ok())).unwrap_or(env.config.staleness);
-    (clients.stamps).switch(env.staleness.is_on() && !env.is_router());
+    let has_replicas = !env.is_router() || env.seat == Seat::ThreadOfNode;
+    (clients.stamps).switch(env.staleness.is_on() && has_replicas);
     clients.stamps.ignores_messages = env.config.planted.has(bugs::MESSAGE_UNSTAMPED);
 }

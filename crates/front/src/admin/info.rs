@@ -199,7 +199,7 @@ pub(crate) fn put_process(cx: &Context, section: &str, client: &Client, text: &m
             "server_time_usec": env.wall.get() * 1000,
             "hz": 1000 / env.config.tick_ms,
             "configured_hz": 1000 / env.config.tick_ms,
-            "io_threads_active": u8::from(process.has_io_threads),
+            "io_threads_active": u8::from(process.has_threads),
         ),
         "Persistence" => info_lines!(text,
             "loading": u8::from(env.is_loading),
@@ -274,14 +274,14 @@ pub(crate) fn put_clients(cx: &Context, blocking: &Blocking, mode: PortMode, tex
         "cluster_connections": 0,
         "maxclients": cx.env.process.connections_max,
         "client_recent_max_input_buffer": most(Client::input_bytes),
-        "client_recent_max_output_buffer": most(|client| client.connection.output_bytes()),
+        "client_recent_max_output_buffer": most(Client::shown_output_bytes),
         "blocked_clients": cx.clients.held_count() as usize + match mode {
             PortMode::Redis => blocking.len(),
             _ => cx.dispatcher.wait_queues.len(),
         },
         "tracking_clients": cx.clients.tracked.clients(),
         "pubsub_clients": cx.clients.seen_at(mode).filter(|one| one.is_listening()).count(),
-        "watching_clients": cx.clients.iter().filter(|one| !one.watched.is_empty()).count(),
+        "watching_clients": cx.clients.iter().filter(|one| one.is_watching()).count(),
         "clients_in_timeout_table": blocking.with_timeout(),
         "total_blocking_keys": blocking.keys(),
     );
@@ -319,12 +319,12 @@ pub(crate) fn put_stats(cx: &Context, pubsub: &PubSub, acl: &Acl, text: &mut Str
 }
 
 pub(crate) fn put_router(cx: &Context, pipelines: &Pipelines, text: &mut String) {
-    let nodes = cx.dispatcher.remote.status();
+    let (nodes, (requests, bytes)) = (cx.dispatcher.remote.status(), pipelines.waiting(cx));
     info_lines!(text,
         "nodes": nodes.len(),
         "slots_known": cx.dispatcher.remote.map.known(),
-        "requests_waiting": pipelines.all_requests(cx),
-        "request_bytes_waiting": pipelines.all_bytes(cx),
+        "requests_waiting": requests,
+        "request_bytes_waiting": bytes,
         "redirects": cx.env.counters.redirects,
         "requests_split": cx.env.counters.splits,
         "outcomes_unknown": cx.env.counters.unknown,

@@ -88,6 +88,8 @@ pub struct PendingRequests {
     pub writes: Vec<(GroupId, u64)>,
     /// The groups in which the connection may have unanswered reads.
     pub reads: Vec<GroupId>,
+    /// True if the connection may have written on a front thread, which `writes` does not show.
+    pub has_unlisted_writes: bool,
 }
 
 /// The groups of a router, which has none.

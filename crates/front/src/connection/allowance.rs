@@ -38,7 +38,9 @@ impl Clients {
     /// Returns the memory budget of large reads, less the large replies that clients have not read.
     #[inline]
     pub(crate) fn room_for_large_reads(&self) -> usize {
-        let bytes = self.allowance.bytes.unwrap_or(usize::MAX);
+        let bytes = (self.allowance.bytes).map_or(usize::MAX, |bytes| {
+            bytes.saturating_sub(self.memory.mailed_bytes + self.elsewhere.unread_bytes)
+        });
         match self.allowance.readers.is_empty() {
             true => bytes,
             false => bytes.saturating_sub(self.unread_bytes()),
@@ -53,16 +55,15 @@ impl Clients {
         !self.allowance.readers.is_empty()
             && table::numbered(request_id.stamp.command)
                 .is_some_and(|spec| spec.is_read() && !spec.flags.has(Flags::FAST))
-            && self
-                .allowance
-                .bytes
-                .is_some_and(|bytes| self.unread_bytes() / 2 > bytes)
+            && self.allowance.bytes.is_some_and(|bytes| {
+                (self.unread_bytes() + self.elsewhere.unread_bytes) / 2 > bytes
+            })
     }
 
     /// Returns the unsent bytes of the clients with large replies. It omits replies queued behind an
     /// unfinished one. They cannot be sent yet, so counting them could deny the unfinished reply its memory
     /// for ever.
-    fn unread_bytes(&self) -> usize {
+    pub(super) fn unread_bytes(&self) -> usize {
         let readers = self
             .allowance
             .readers

@@ -14,6 +14,7 @@ use kvorum_resp::{Connection, OutBuf};
 
 use super::backlog::Backlog;
 use super::held::Held;
+use super::place::{Place, Settling};
 use super::profile::Profile;
 use super::tracking::Tracker;
 use crate::backend::local::PendingRequests;
@@ -112,11 +113,15 @@ pub(crate) struct Client {
     /// True if the server is closing the connection, as for CLIENT KILL.
     pub(crate) is_killed: bool,
     /// True if the client has more unread output than `client-output-buffer-limit` allows.
-    pub(super) is_deaf: bool,
+    pub(crate) is_deaf: bool,
     /// The number of consecutive checks, one a second, that found the output above the soft limit.
     pub(super) checks_over_soft_limit: usize,
-    pub(super) is_touched: bool,
+    pub(crate) is_touched: bool,
     pub(super) is_paused: bool,
+    pub(crate) place: Place,
+    pub(crate) settling: Settling,
+    /// True if the client moves to another thread as soon as its requests are answered.
+    pub(crate) is_leaving: bool,
 }
 
 impl Client {
@@ -159,12 +164,13 @@ impl Client {
         !self.held.is_empty()
             || self.awaits.is_some()
             || self.awaits_permit
+            || self.is_leaving
             || self.backlog.is_choked
             || self.has_enough_requests()
     }
 
     fn has_enough_requests(&self) -> bool {
-        self.profile.mode == PortMode::Redis
+        (self.profile.mode == PortMode::Redis || self.is_on_thread())
             && (self.connection.outstanding() >= CLIENT_REQUESTS_MAX
                 || self.request_bytes >= self.ration_bytes.unwrap_or(CLIENT_REQUEST_BYTES_MAX))
     }
@@ -176,7 +182,7 @@ impl Client {
     }
 
     pub(crate) fn line(&self, now_tick: u64) -> String {
-        self.profile.line(self.connection.output_bytes(), now_tick)
+        self.profile.line(self.shown_output_bytes(), now_tick)
     }
 
     /// Returns true if `client-output-buffer-limit` applies. Nodes, routers and admin tools are exempt.
@@ -290,5 +296,6 @@ impl Client {
             && self.connection.outstanding() == 0
             && !self.is_passive()
             && !self.awaits_permit
+            && self.as_placeholder().is_none()
     }
 }

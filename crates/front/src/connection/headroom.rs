@@ -36,6 +36,8 @@ pub(crate) struct ReplyMemory {
     held: Cell<Option<usize>>,
     /// The bytes of the long replies that are being received from other nodes, or passed on to their clients.
     pub(crate) passing_bytes: usize,
+    /// The bytes of the long replies that are on their way to front threads.
+    pub(crate) mailed_bytes: usize,
     /// A long reply from another node, while it is handed to a client, whose output can share this buffer.
     pub(crate) passing: Bytes,
 }
@@ -49,6 +51,7 @@ impl Clients {
             true => memory.passing_bytes,
             false => memory.passing_bytes + self.held_bytes(),
         };
+        let taken = taken + memory.mailed_bytes + self.elsewhere.held_bytes;
         let free = (memory.headroom).map_or(usize::MAX, |bytes| bytes.saturating_sub(taken));
         free.max(memory.granted)
     }
@@ -58,7 +61,7 @@ impl Clients {
         (self.memory.headroom).map_or(usize::MAX, |bytes| bytes / 2)
     }
 
-    fn held_bytes(&self) -> usize {
+    pub(super) fn held_bytes(&self) -> usize {
         let holders = (self.memory.holders.iter()).filter_map(|conn| self.get(*conn));
         let count = || holders.map(|client| client.connection.held_bytes()).sum();
         let bytes = self.memory.held.get().unwrap_or_else(count);

@@ -57,6 +57,7 @@ impl Held {
             | Cause::Earlier
             | Cause::Broadcast
             | Cause::Tentative
+            | Cause::Loop
             | Cause::Users
             | Cause::Feeds
             | Cause::Messages

@@ -3,6 +3,7 @@
 //! - [`client`], [`profile`]: a connection's state; [`handshake`], [`command`]: commands that change it;
 //! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
 //! - [`allowance`]: the memory of large reads; [`large`]: the size and number of large requests;
+//! - [`place`]: which thread serves a client;
 //! - [`permission`]: which requests a client may send; [`transaction`]: its MULTI and WATCH;
 //! - [`tracking`], [`tracked`]: the keys that clients have cached; [`tracking_commands`],
 //!   [`tracking_options`]: CLIENT TRACKING.
@@ -17,9 +18,10 @@ pub(crate) mod held;
 pub(crate) mod large;
 pub(crate) mod pause;
 pub(crate) mod permission;
+pub(crate) mod place;
 pub(crate) mod profile;
 pub(crate) mod replies;
-mod stamps;
+pub(crate) mod stamps;
 mod tracked;
 pub(crate) mod tracking;
 mod tracking_commands;
@@ -85,32 +87,37 @@ pub(crate) struct Clients {
     /// The bytes of all replies so far.
     pub(crate) reply_bytes: u64,
     pub(crate) statistics: Statistics,
+    /// What the clients of this process's other threads take of its limits.
+    pub(crate) elsewhere: place::Usage,
 }
 
 impl Clients {
-    pub(crate) fn open(&mut self, profile: Profile, ids_above: u64) -> &mut Client {
-        let at = profile.conn.index as usize;
+    pub(crate) fn open(&mut self, mut profile: Profile, ids_above: u64) -> &mut Client {
+        self.opened += 1;
+        profile.serial = ids_above + self.opened;
+        self.insert(Box::new(Client {
+            profile,
+            ..Client::default()
+        }))
+    }
+
+    fn insert(&mut self, client: Box<Client>) -> &mut Client {
+        let at = client.profile.conn.index as usize;
         if self.table.len() <= at {
             self.table.resize_with(at + 1, || None);
         }
         assert!(self.table[at].is_none(), "{at} was opened twice");
         self.count += 1;
-        self.opened += 1;
-        let client = self.table[at].insert(Box::default());
-        client.profile = profile;
-        client.profile.serial = ids_above + self.opened;
-        client
+        self.table[at].insert(client)
     }
 
     pub(crate) fn close(&mut self, conn: ConnId) -> Option<Box<Client>> {
         self.get(conn)?;
         self.end_tracking(conn);
         self.undeclared.closed(conn);
-        self.count -= 1;
         self.links.remove(&conn);
         self.set_link_headroom(conn, None);
-        let mut client = self.table[conn.index as usize].take()?;
-        self.backlog_bytes -= client.backlog.counted_bytes;
+        let mut client = self.take_out(conn)?;
         self.overfull += u64::from(client.is_overfull());
         // Log unanswered requests too: the slowest ones are those that their clients abandon.
         self.statistics.log_slow(
@@ -201,7 +208,10 @@ impl Clients {
     /// Returns the connections for CLIENT LIST. At the port that acts as a standalone Redis, the list omits
     /// the connections from routers and other nodes.
     pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
-        let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_front_end();
+        let is_seen = move |client: &&Client| {
+            (mode != PortMode::Redis || !client.is_front_end())
+                && !(client.is_killed && client.as_placeholder().is_some())
+        };
         self.iter().filter(is_seen).map(|client| &client.profile)
     }
 

@@ -98,10 +98,14 @@ impl Pause {
         }
     }
 
+    pub(crate) fn is_on(&self, now_tick: u64) -> bool {
+        now_tick < self.own.until_tick
+    }
+
     #[inline]
     pub(crate) fn holds(&self, spec: &Spec, now_tick: u64) -> bool {
         use NodeCommand::{ClientPause, ClientSetname, ClientUnpause, Link};
-        now_tick < self.own.until_tick
+        self.is_on(now_tick)
             // Exempt the commands that another front end needs for connecting, and those about the pause.
             && !spec.flags.has(Flags::NO_AUTH)
             && !matches!(spec.run, Run::Node(ClientPause | ClientSetname | ClientUnpause | Link))
@@ -134,11 +138,14 @@ impl Client {
 
 impl Clients {
     /// Counts the clients, except `own`, with a write that began before the pause and has not ended yet.
+    /// Clients that are still on front threads count too.
     pub(crate) fn writing_count(&self, own: Option<ConnId>) -> u64 {
         let others = self
             .iter()
             .filter(|client| Some(client.profile.conn) != own);
-        others.filter(|client| client.may_be_writing()).count() as u64
+        others
+            .filter(|client| client.may_be_writing() || client.as_placeholder().is_some())
+            .count() as u64
     }
 
     /// Runs CLIENT PAUSE with these milliseconds and whether reads wait too, or CLIENT UNPAUSE for `None`.

@@ -61,6 +61,7 @@ impl Client {
         };
         match self.profile.mode {
             mode if self.is_link() => mode,
+            _ if self.is_on_thread() => PortMode::Redis,
             _ if ranges::is_routed(spec) || matches!(spec.run, Run::Node(NodeCommand::Waitaof)) => {
                 PortMode::Redis
             }

@@ -9,10 +9,10 @@ use crate::event::PortMode;
 const TICKS_PER_SECOND: u64 = 100;
 
 /// Output bytes that `omem` in CLIENT LIST omits, as Redis omits its fixed buffer. So a fast client shows 0.
-const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
+pub(super) const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
 
 /// The attributes of a connection, as CLIENT LIST shows them.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Profile {
     pub(crate) conn: ConnId,
     /// The number for CLIENT ID, which is unique in the cluster.

@@ -54,7 +54,7 @@ impl Clients {
             self.release_replies(request_id.conn);
         }
         if let Some(code) = code {
-            self.statistics.note_code(&code);
+            self.statistics.note_code(&code, 1);
         }
         match members.filter(|_| kind == ReplyKind::Value) {
             Some(members) => members

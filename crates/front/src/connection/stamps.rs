@@ -4,6 +4,7 @@
 //! Stamps belong to the whole front end, since a connection pool sends its SET and its GET on different
 //! connections. They are kept by slot, or steady writes would invalidate every round.
 
+use kvorum_base::Slot;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 
 #[derive(Default, Debug)]
@@ -15,9 +16,34 @@ pub(crate) struct SlotStamps {
     now_us: u64,
     /// True if pub/sub messages do not force a new ReadIndex round: a deliberate bug that tests must catch.
     pub(crate) ignores_messages: bool,
+    /// On a front thread: the stamps that the event loop has yet to get. The loop decides all local reads.
+    news: Option<NewStamps>,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct NewStamps {
+    slots: Vec<Slot>,
+    has_all: bool,
 }
 
 impl SlotStamps {
+    pub(crate) fn keep_news(&mut self) {
+        self.news = Some(NewStamps::default());
+    }
+
+    pub(crate) fn take_news(&mut self) -> NewStamps {
+        self.news.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    pub(crate) fn add(&mut self, news: &NewStamps) {
+        if self.is_on() {
+            news.slots.iter().for_each(|slot| self.stamp_slot(*slot));
+        }
+        if news.has_all {
+            self.stamp_all();
+        }
+    }
+
     /// Turns on or off the recording of when each slot was last used. A change marks all slots as just used,
     /// since earlier uses were not recorded.
     pub(crate) fn switch(&mut self, is_on: bool) {
@@ -38,14 +64,22 @@ impl SlotStamps {
     }
 
     pub(crate) fn stamp<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
-        for name in names {
-            self.by_slot[usize::from(slot_of(name).get())] = self.now_us;
+        names.for_each(|name| self.stamp_slot(slot_of(name)));
+    }
+
+    fn stamp_slot(&mut self, slot: Slot) {
+        match &mut self.news {
+            Some(news) => news.slots.push(slot),
+            None => self.by_slot[usize::from(slot.get())] = self.now_us,
         }
     }
 
     #[inline]
     pub(crate) fn stamp_all(&mut self) {
-        self.of_all = self.now_us;
+        match &mut self.news {
+            Some(news) => news.has_all = true,
+            None => self.of_all = self.now_us,
+        }
     }
 
     /// Call it when a client is sent a message. Later local reads then need a new ReadIndex round, since the

@@ -21,7 +21,7 @@ use kvorum_base::{ConnId, GroupId};
 
 use crate::backend::remote::Remote;
 use crate::backend::wait_queues::WaitQueues;
-use crate::backend::{Numbered, Ticket};
+use crate::backend::{Numbered, Ticket, Via};
 use crate::config::Config;
 use crate::env::Env;
 use crate::event::PortMode;
@@ -68,6 +68,12 @@ impl Dispatcher {
         if has_waited {
             self.table.park(id, now_tick);
         }
+    }
+
+    /// Adds a sub-request that the caller runs on a replica here, and answers at once.
+    pub(crate) fn push_handed(&mut self, request: SubRequest) -> Ticket {
+        let id = self.table.push(request);
+        self.table.attempt(id, Via::Groups)
     }
 
     #[inline]

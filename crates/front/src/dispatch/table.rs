@@ -120,6 +120,10 @@ pub(crate) struct SubRequest {
     pub(crate) is_tracked: bool,
     /// True if the last attempt reads only one local replica. Computed only while `local-reads` is on.
     pub(crate) is_read_here: bool,
+    /// For a front thread's reads: how stale they may be under `local-reads`.
+    pub(crate) age_ms_max: u32,
+    /// At the event loop: the index of the front thread that has the request's owner.
+    pub(crate) thread: Option<u8>,
     pub(crate) deadline_tick: u64,
     pub(super) stage: Stage,
     attempt: u64,
@@ -167,6 +171,8 @@ impl SubRequest {
             replica: Replica::Primary,
             is_tracked: false,
             is_read_here: false,
+            age_ms_max: 0,
+            thread: None,
             deadline_tick: call.deadline_tick,
             stage: Stage::Due,
 

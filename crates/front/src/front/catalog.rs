@@ -12,8 +12,10 @@ use kvorum_resp::Args;
 
 use super::Front;
 use crate::admin::config::follow_settings;
+use crate::connection::place::Place;
 use crate::event::PortMode;
 use crate::links;
+use crate::mail::Letter;
 use crate::outcome::RequestRefusal;
 use crate::pubsub::listeners::Kind;
 use crate::users::user::User;
@@ -49,10 +51,7 @@ impl Front {
             );
         }
         if has_other_settings {
-            follow_settings(&mut self.cx, &mut self.pubsub);
-            let limits = catalog.limits();
-            self.cx.clients.memory.granted =
-                limits.reply_bytes as usize * usize::from(limits.is_reply_set);
+            self.follow_settings();
             self.cx.env.is_loading =
                 catalog.is_closed() || catalog.rows().contains_key(RESTORING_ROW);
         }
@@ -67,6 +66,13 @@ impl Front {
         }
     }
 
+    pub(super) fn follow_settings(&mut self) {
+        follow_settings(&mut self.cx, &mut self.pubsub);
+        let limits = self.cx.env.catalog.limits();
+        self.cx.clients.memory.granted =
+            limits.reply_bytes as usize * usize::from(limits.is_reply_set);
+    }
+
     /// Completes a change of the catalog whose front end has died. `led` has the catalog and the slots of
     /// each shard that this node leads. Call it each tick.
     pub fn repair_catalogs<'a>(&mut self, led: impl Iterator<Item = (&'a Catalog, &'a SlotSet)>) {
@@ -79,32 +85,45 @@ impl Front {
     /// that this process has only now received the cluster's users, and may have admitted clients wrongly.
     fn follow_users(&mut self, is_first: bool) {
         for conn in self.cx.clients.select(|client| client.link_key.is_none()) {
-            let client = &mut self.cx.clients[conn];
-            let was_in = client.connection.is_authenticated();
-            let Some(user) = self.acl.renew_login(client, is_first) else {
-                self.refuse_held(conn, |_, _| true);
-                self.expel(conn);
-                continue;
-            };
-            let is_in = client.connection.is_authenticated();
-            if is_first && (!is_in || !user.permissions.allows_all()) {
-                self.cx.dispatcher.withdraw(conn, &USERS_CHANGED);
-                self.settle();
-                self.refuse_held(conn, |_, _| true);
-            }
-            self.refuse_held(conn, |spec, args| {
-                user.permissions.check(spec, args).is_err()
-            });
-            let is_passive = self.cx.clients[conn].is_passive() || self.monitors.has(conn);
-            if was_in && !is_in && is_passive || !self.may_go_on(conn, &user) {
-                self.expel(conn);
-            }
+            self.follow_user(conn, is_first);
         }
         self.settle();
     }
 
+    pub(super) fn follow_user(&mut self, conn: ConnId, is_first: bool) {
+        let client = &mut self.cx.clients[conn];
+        if let Place::Placeholder(away) = &mut client.place {
+            away.new_users = away.new_users.max(Some(is_first));
+            let thread = away.thread;
+            let user = self.acl.renew_login(client, false);
+            return (self.cx.outboxes).post(thread, Letter::User(conn, user));
+        }
+        let was_in = client.connection.is_authenticated();
+        let Some(user) = self.acl.renew_login(client, is_first) else {
+            self.refuse_held(conn, |_, _| true);
+            return self.expel(conn);
+        };
+        let is_in = client.connection.is_authenticated();
+        if is_first && (!is_in || !user.permissions.allows_all()) {
+            self.cx.dispatcher.withdraw(conn, &USERS_CHANGED);
+            self.settle();
+            self.refuse_held(conn, |_, _| true);
+        }
+        self.refuse_held(conn, |spec, args| {
+            user.permissions.check(spec, args).is_err()
+        });
+        let is_passive = self.cx.clients[conn].is_passive() || self.monitors.has(conn);
+        if was_in && !is_in && is_passive || !self.may_go_on(conn, &user) {
+            self.expel(conn);
+        }
+    }
+
     /// Refuses a client's waiting requests that were admitted under outdated permissions.
-    fn refuse_held(&mut self, conn: ConnId, is_outdated: impl Fn(&'static Spec, Args<'_>) -> bool) {
+    pub(super) fn refuse_held(
+        &mut self,
+        conn: ConnId,
+        is_outdated: impl Fn(&'static Spec, Args<'_>) -> bool,
+    ) {
         self.pipelines
             .refuse_of(&mut self.cx, conn, &USERS_CHANGED, |member| {
                 is_outdated(member.spec, member.args.as_args())

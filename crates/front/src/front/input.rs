@@ -54,14 +54,18 @@ impl Front {
     /// all clients together exceed [`crate::Config::buffer_bytes`].
     #[inline]
     fn ration_bytes(&self) -> Option<usize> {
-        let bytes = self.pipelines.all_bytes(&self.cx) + self.cx.clients.backlog_bytes;
+        let clients = &self.cx.clients;
+        let bytes = self.pipelines.all_bytes(&self.cx)
+            + clients.backlog_bytes
+            + clients.elsewhere.request_bytes;
         let most = self
             .cx
             .env
             .config
             .buffer_bytes
             .filter(|most| bytes > *most)?;
-        Some((most / self.cx.clients.count.max(1) as usize).clamp(1, RATIONED_BYTES_MAX))
+        let count = clients.count + clients.elsewhere.clients;
+        Some((most / count.max(1) as usize).clamp(1, RATIONED_BYTES_MAX))
     }
 
     /// Returns the most bytes that the next read from a client's socket should bring.
@@ -143,6 +147,10 @@ impl Front {
     /// and postpones all request deadlines.
     #[cold]
     fn expect_large(&mut self, conn: ConnId, bytes: usize) {
+        self.cx.clients[conn].settling.note(false);
+        if self.cx.env.is_thread() {
+            return self.send_back(conn);
+        }
         let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
         if bytes > VALUE_BYTES_MAX {
             match clients.is_link(conn) {
@@ -197,6 +205,22 @@ impl Front {
             true => Ok(None),
             false => kvorum_kv::named(spec, args, client.database()),
         };
+        if self.threads.are_open || client.is_on_thread() {
+            let suits = named.as_ref().is_ok_and(|named| {
+                self.suits_thread(
+                    &self.cx.clients[conn],
+                    spec,
+                    named.as_ref().map_or(args, ArgsBuf::as_args),
+                )
+            });
+            self.cx.clients[conn].settling.note(suits);
+            if !suits && self.cx.env.is_thread() {
+                let call = Call::new(request_id, PortMode::Redis, spec, args, 0);
+                self.cx.clients.hold_call(&call, Cause::Loop);
+                return self.send_back(conn);
+            }
+        }
+        let client = &self.cx.clients[conn];
         if client.restricted.is_some() && !is_for_all() && !client.is_exempt(spec) {
             let named = named.as_ref().ok().and_then(Option::as_ref);
             let named = named.map_or(args, ArgsBuf::as_args);
@@ -214,6 +238,8 @@ impl Front {
             return (self.cx.clients).refuse(request_id, args, following::READONLY.as_bytes());
         }
         let mode = client.mode_for(env, spec);
+        let is_routed =
+            mode == PortMode::Redis && (!client.is_on_thread() || client.is_one_redis());
         if mode != PortMode::Redis
             && env.ranges.ordered() != 0
             && let Some(text) = client.refusal_by_order(env, spec)
@@ -227,7 +253,7 @@ impl Front {
         };
         let named = named.as_ref().map_or(args, ArgsBuf::as_args);
         self.cx.clients.observe(request_id, spec, args, named);
-        self.cx.env.counters.routed_writes += u64::from(mode == PortMode::Redis && spec.is_write());
+        self.cx.env.counters.routed_writes += u64::from(is_routed && spec.is_write());
         let mut call = Call::new(request_id, mode, spec, named, self.cx.env.deadline_tick());
         call.receipt = receipt;
         if let Err(cause) = self.prepare(&call, groups) {
@@ -238,7 +264,7 @@ impl Front {
     /// Resolves the script of an EVALSHA, and then runs the request or queues it in MULTI.
     #[inline]
     fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
-        if call.mode == PortMode::Redis {
+        if call.mode == PortMode::Redis && !self.cx.env.is_thread() {
             if self.pipelines.keeps_back(call.request_id.conn, call.spec) {
                 (self.cx.clients.after_earlier(call.request_id)).map_err(|_| Cause::Tentative)?;
             }
@@ -273,8 +299,12 @@ impl Front {
     /// Retries a client's held requests, and then runs its buffered input. Unless `all` is set, it retries
     /// only those that waited for the client's earlier requests or for answers from other nodes.
     pub(super) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
-        let is_due =
-            |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast | Cause::Tentative);
+        let is_thread = self.cx.env.is_thread();
+        let is_due = |cause| match cause {
+            Cause::Earlier | Cause::Broadcast | Cause::Tentative => true,
+            Cause::Loop => !is_thread,
+            _ => all,
+        };
         while let Some(client) = self.cx.clients.touch(conn)
             && let Some(&Held {
                 request_id, cause, ..
@@ -314,6 +344,22 @@ impl Front {
 
     /// Retries a waiting request, or refuses it at its deadline. Returns the request if it must wait longer.
     fn try_held(&mut self, mut held: Held, groups: &mut dyn Groups) -> Option<Held> {
+        let is_closing = self.cx.clients[held.request_id.conn]
+            .connection
+            .is_closing();
+        // CLIENT KILL may have discarded the MULTI that the request belongs to while it waited, and it must
+        // not run outside that transaction.
+        if is_closing && matches!(held.cause, Cause::Broadcast | Cause::Loop) {
+            self.cx.clients.reply_error(held.request_id, CLOSING);
+            return None;
+        }
+        if held.cause == Cause::Loop {
+            let (RequestId { conn, seq, .. }, args) = (held.request_id, held.args.as_args());
+            self.maybe_share_script(held.spec, args);
+            self.is_last_input = self.cx.clients[conn].backlog.is_empty();
+            self.permit(conn, &Request { seq, args }, groups);
+            return None;
+        }
         let (env, client) = (&self.cx.env, &self.cx.clients[held.request_id.conn]);
         held.renew_deadline(env);
         if held.cause == Cause::Tentative {
@@ -327,12 +373,6 @@ impl Front {
             ..Call::new(held.request_id, mode, held.spec, args, held.deadline_tick)
         };
         held.cause = match held.cause {
-            // This request waited for answers from other nodes. Meanwhile CLIENT KILL may have discarded the
-            // MULTI that it belongs to, and it must not run outside that transaction.
-            Cause::Broadcast if client.connection.is_closing() => {
-                self.cx.clients.reply_error(held.request_id, CLOSING);
-                return None;
-            }
             Cause::Tentative if let Err(text) = self.check_again(&call) => {
                 self.cx.clients.reply_error(held.request_id, text);
                 return None;

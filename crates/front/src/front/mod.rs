@@ -19,7 +19,8 @@
 //! - [`turn`]: for an event; [`node`]: for a call of the node; [`catalog`]: for a new catalog;
 //! - [`input`]: from bytes to a permitted request, which [`run`] hands to a part, or to [`local`],
 //!   [`transaction`] or [`link`];
-//! - [`relayed`]: for a command that all processes run; [`outcomes`]: the way back.
+//! - [`relayed`]: for a command that all processes run; [`outcomes`]: the way back;
+//! - [`threads`], [`on_thread`]: for the mail of front threads, at the event loop and on a thread.
 
 mod catalog;
 mod following;
@@ -27,9 +28,11 @@ mod input;
 mod link;
 mod local;
 mod node;
+mod on_thread;
 mod outcomes;
 mod relayed;
 mod run;
+mod threads;
 mod transaction;
 mod turn;
 
@@ -46,9 +49,9 @@ use crate::admin::config::follow_staleness;
 use crate::blocking::Blocking;
 use crate::config::Config;
 use crate::connection::Clients;
+use crate::connection::place::Usage;
 use crate::context::Context;
 use crate::dispatch::Dispatcher;
-use crate::division::Division;
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
 use crate::fanout::Fanout;
@@ -93,6 +96,15 @@ pub struct Front {
     is_last_input: bool,
     rounds: turn::Rounds,
     stopping: Option<u64>,
+    threads: threads::Threads,
+    /// True on a thread until the loop has taken its last requests. Meanwhile the next batches gather.
+    awaits_loop: bool,
+    /// On a thread: what it has last told the loop of its clients' memory.
+    reported_usage: Usage,
+    /// On a thread: its [`Usage::queued`], which is too costly to count in each turn.
+    queued_at_tick: (usize, usize),
+    /// On a thread: the bytes of the large answers that it has taken since its last report.
+    taken_bytes: usize,
 }
 
 impl Front {
@@ -105,12 +117,12 @@ impl Front {
             cx: Context {
                 dispatcher: Dispatcher::new(&config),
                 clients: Clients::new(config.buffer_bytes),
-                division: Division::default(),
                 env: Env {
                     config,
                     level: kvorum_kv::LEVEL_FLOOR,
                     ..Env::default()
                 },
+                ..Context::default()
             },
             ..Self::default()
         };
@@ -191,6 +203,7 @@ impl Front {
     #[must_use]
     pub fn status(&self) -> Status {
         let links = self.cx.clients.iter().filter(|client| client.is_link());
+        let (requests, request_bytes) = self.pipelines.waiting(&self.cx);
         Status {
             run_id: self.cx.env.config.run_id.clone(),
             port: self.cx.env.config.port,
@@ -208,8 +221,8 @@ impl Front {
             node_links: links.filter(|link| link.router_http.is_none()).count() as u64,
             commands_per_second: self.cx.env.rates.per_second[0],
             listened: self.pubsub.listeners().totals(),
-            requests: self.pipelines.all_requests(&self.cx),
-            request_bytes: self.pipelines.all_bytes(&self.cx),
+            requests,
+            request_bytes,
             slots_known: self.cx.dispatcher.remote.map.known(),
             connected: self.cx.dispatcher.remote.trouble().is_none(),
             link_trouble: self.cx.dispatcher.remote.trouble(),

@@ -16,6 +16,7 @@ use crate::connection::replies::Answered;
 use crate::dispatch::table::{Owner, SubRequest};
 use crate::fanout::flush;
 use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
+use crate::mail::{LOOP, Letter};
 use crate::outcome::{Outcome, RequestRefusal};
 use crate::pipeline::read_batches::CountRead;
 use crate::pipeline::speculation::long::LongSpeculation;
@@ -106,6 +107,7 @@ impl Front {
                 None => return write(&mut Replies::nobody()),
                 Some((ticket, request))
                     if request.owner == Owner::Client
+                        && request.thread.is_none()
                         && request.spec.keys != Keys::None
                         && request.open_question().is_none() =>
                 {
@@ -123,7 +125,7 @@ impl Front {
         self.settle();
     }
 
-    fn pass_to_owner(
+    pub(super) fn pass_to_owner(
         &mut self,
         ticket: Ticket,
         spec: &Spec,
@@ -214,7 +216,7 @@ impl Front {
             if matches!(verdict, Some(Outcome::Done(reply)) if !is_nothing(reply)) {
                 report_doubtful_messages(&mut self.cx, &request);
             }
-            self.notify_owner(&request, outcome);
+            self.notify_owner(request, outcome);
         }
     }
 
@@ -230,9 +232,14 @@ impl Front {
                     withheld,
                     ..
                 } = answered;
-                if let Some(sentence) = answered.denial {
-                    self.acl
-                        .note_denial_in_script(&mut self.cx, request_id.conn, &sentence);
+                match answered.denial {
+                    Some(sentence) if self.cx.env.is_thread() => {
+                        (self.cx.outboxes).post(LOOP, Letter::Denial(request_id.conn, sentence))
+                    }
+                    Some(sentence) => {
+                        (self.acl).note_denial_in_script(&mut self.cx, request_id.conn, &sentence)
+                    }
+                    None => {}
                 }
                 self.pubsub.publish_unsent(
                     &mut self.cx,
@@ -243,13 +250,20 @@ impl Front {
                 self.pipelines.maybe_end_flight(&self.cx, request_id, kind);
             }
             match self.cx.dispatcher.next_ended() {
-                Some((request, outcome)) => self.notify_owner(&request, &outcome),
+                Some((request, outcome)) => self.notify_owner(request, &outcome),
                 None => return,
             }
         }
     }
 
-    fn notify_owner(&mut self, request: &SubRequest, outcome: &Outcome<'_>) {
+    pub(super) fn notify_owner(&mut self, request: SubRequest, outcome: &Outcome<'_>) {
+        match request.thread {
+            Some(_) => self.cx.answer_thread(request, outcome),
+            None => self.notify_part(&request, outcome),
+        }
+    }
+
+    fn notify_part(&mut self, request: &SubRequest, outcome: &Outcome<'_>) {
         let (cx, request_id) = (&mut self.cx, request.request_id);
         cx.release(request);
         cx.env.counters.unknown += u64::from(matches!(outcome, Outcome::Unknown(_)));

@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
 use crate::limits::{REPORTED_HEADROOM_BYTES_MAX, RESUMES_PER_TURN, STOP_GRACE_TICKS};
 use crate::links;
+use crate::mail::{LOOP, Letter};
 use crate::outcome::RequestRefusal;
 use crate::settings::Setting;
 
@@ -124,7 +125,8 @@ impl Front {
     pub fn has_work(&self) -> bool {
         !self.cx.clients.resumed.is_empty() && self.rounds.resumed_count < self.resumes_max()
             || self.may_retry_held()
-            || self.pipelines.has_work(self.cx.env.now_us)
+            || !self.awaits_loop && self.pipelines.has_work(self.cx.env.now_us)
+            || !self.threads.arrived.is_empty()
             || self.blocking.has_work()
             || self.cx.dispatcher.has_work()
     }
@@ -166,6 +168,7 @@ impl Front {
             self.changes.go_on(&mut self.cx, &self.fanout, false);
             self.blocking.wake_waiters(&mut self.cx, groups);
             self.blocking.send_shared_tries(&mut self.cx);
+            self.dispatch_arrived(groups);
             let Context {
                 env,
                 clients,
@@ -185,8 +188,10 @@ impl Front {
                 self.rounds.resumed_count += 1;
                 self.resume(conn, false, groups);
             }
-            self.send_pipelines(groups);
-            (self.pipelines).speculate(&mut self.cx, groups, self.monitors.wants_calls());
+            if !self.awaits_loop {
+                self.send_pipelines(groups);
+                (self.pipelines).speculate(&mut self.cx, groups, self.monitors.wants_calls());
+            }
             self.settle();
         }
     }
@@ -305,6 +310,10 @@ impl Front {
         for conn in self.pubsub.take_closing() {
             self.blocking.kill(&mut self.cx, conn);
         }
+        if self.cx.env.is_thread() {
+            return self.flush_to_loop();
+        }
+        self.flush_to_threads();
         self.cx.clients.flush(&mut self.cx.env.effects);
         self.cx.dispatcher.remote.flush(&mut self.cx.env.effects);
     }
@@ -331,7 +340,7 @@ impl Front {
         self.cx.dispatcher.tick(&mut self.cx.env);
         self.settle();
         let env = &mut self.cx.env;
-        if env.ms_since(0) % 1000 < env.config.tick_ms {
+        if env.begins_second() {
             env.rates.second(&env.counters, &env.process);
             self.pubsub.request_key_events(&self.cx);
             self.close_idle();
@@ -369,7 +378,10 @@ impl Front {
         }
     }
 
-    fn closed(&mut self, conn: ConnId) {
+    pub(super) fn closed(&mut self, conn: ConnId) {
+        if self.cx.clients.get(conn).is_some_and(Client::is_on_thread) {
+            self.cx.outboxes.post(LOOP, Letter::Closed(conn));
+        }
         for held in (self.cx.clients.close(conn).iter()).flat_map(|gone| &gone.held) {
             self.pubsub
                 .publish_unsent(&mut self.cx, held.request_id, false, None);
@@ -396,6 +408,7 @@ impl Front {
     pub fn is_finished(&self) -> bool {
         self.cx.dispatcher.len() == 0
             && self.pipelines.is_empty()
+            && self.cx.clients.elsewhere.request_bytes == 0
             && !self.cx.clients.iter().any(Client::is_one_redis)
     }
 
@@ -427,7 +440,7 @@ impl Front {
     }
 
     /// Closes the clients that are idle for longer than `timeout`, except subscribers and blocked clients.
-    fn close_idle(&mut self) {
+    pub(super) fn close_idle(&mut self) {
         let env = &self.cx.env;
         if let Some(seconds @ 1..) = env.tuning.get(Setting::Timeout) {
             let since_tick = (env.now_tick).saturating_sub(seconds * 1000 / env.config.tick_ms);

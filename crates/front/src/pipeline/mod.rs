@@ -442,13 +442,22 @@ impl Pipelines {
         self.queues.check();
     }
 
-    /// Returns the number of requests in the pipeline queues or on their way to shards.
-    pub(crate) fn all_requests(&self, cx: &Context) -> usize {
+    /// Returns the number and the bytes of the requests that wait for shards, on this and all other threads.
+    pub(crate) fn waiting(&self, cx: &Context) -> (usize, usize) {
+        let (own, others) = (self.queued(), cx.clients.elsewhere.queued);
+        (
+            cx.dispatcher.len() + own.0 + others.0,
+            cx.dispatcher.bytes() + own.1 + others.1,
+        )
+    }
+
+    /// Returns the number and the bytes of the requests that the dispatcher does not count.
+    pub(crate) fn queued(&self) -> (usize, usize) {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
         // Subtract one for a batch in flight, since `cx.dispatcher.len()` already counts it as one request.
         let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
         let runs = self.batches.runs.further() + self.read_batches.runs.further();
-        cx.dispatcher.len() + queued.sum::<usize>() + runs
+        (queued.sum::<usize>() + runs, self.queues.bytes())
     }
 
     /// Returns the total bytes of the requests in the pipeline queues or on their way to shards.

@@ -12,6 +12,7 @@ use crate::backend::Shard;
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
+use crate::env::Seat;
 use crate::limits::{
     AVOIDED_WAIT_TICKS, BURST_COST_MAX, MEMBER_TEXT_BYTES_MAX, READ_TRIES_MAX, SHARED_KEYS_MAX,
     STRETCHES_MAX, UNLOGGED_READS_MIN,
@@ -143,6 +144,14 @@ pub(super) fn next(
     if !spans && let Some(plan) = run_of(queue, prefix, cx, groups, hints) {
         return plan;
     }
+    // A request of its own would cost the event loop as much as a dozen reads in a flight.
+    if cx.env.is_thread()
+        && is_lone
+        && may_read(prefix)
+        && !(prefix.has_long_reads || queue.reads_alone || spans)
+    {
+        return Plan::Reads(1, true);
+    }
     let borrows = matches!(first.role, Some(Role::Finding | Role::Transaction { .. }));
     if queue.members.len() == 1 && !(splits(first) || shares_scripts && borrows) {
         return alone();
@@ -248,7 +257,9 @@ fn run_of(
         return None;
     }
     let is_worth_a_round = |reads: usize| {
-        reads >= UNLOGGED_READS_MIN && has_replica() && !cx.dispatcher.remote.has_far_node()
+        reads >= UNLOGGED_READS_MIN
+            && (has_replica() || cx.env.seat == Seat::ThreadOfNode)
+            && !cx.dispatcher.remote.has_far_node()
     };
     Some(if is_worth_a_round(prefix.head_reads) {
         let is_shared = !prefix.has_long_reads && !queue.reads_alone;

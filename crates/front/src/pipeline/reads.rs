@@ -21,16 +21,18 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use kvorum_base::name::database_of;
 use kvorum_kv::burst::{Answers, Builder, Flag, READS, ReadMode};
 use kvorum_kv::{Point, keys_of};
 use kvorum_resp::{ArgsBuf, Version};
 
 use super::Pipelines;
-use super::queue::Flight;
+use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::split::{self, Placement, Split, is_whole};
 use crate::backend::local::Groups;
 use crate::bugs;
+use crate::connection::client::Client;
 use crate::context::Context;
 use crate::dispatch::table::{Owner, Replica, SubRequest};
 use crate::limits::BURST_COST_MAX;
@@ -71,8 +73,13 @@ struct Reading {
     bytes: usize,
 }
 
-/// Clients share a batch of reads only if this is equal: their RESP version, and whether they sent READONLY.
-type Kind = (Version, bool);
+/// Clients share a batch of reads only if this is equal.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Kind {
+    version: Version,
+    is_readonly: bool,
+    age_ms_max: u32,
+}
 
 /// The batches of reads in flight, and the bytes of the replies that wait for other shards.
 #[derive(Default, Debug)]
@@ -167,11 +174,31 @@ impl Pipelines {
         }
         match cx.clients.get(id.0) {
             Some(client) if is_shared => {
-                let kind = (self.queues[id].version, client.is_readonly);
+                let kind = Kind {
+                    version: self.queues[id].version,
+                    is_readonly: client.is_readonly,
+                    age_ms_max: self.age_ms_max(cx, id),
+                };
                 self.readings.due.entry(kind).or_default().push(id);
             }
             _ => self.send_reads(cx, &[id], groups),
         }
+    }
+
+    /// On a front thread: returns how stale the reads of a flight may be, as [local reads](crate::local_reads).
+    fn age_ms_max(&self, cx: &Context, id: QueueId) -> u32 {
+        let qualifies = |client: &Client| client.is_one_redis() && client.watched.is_empty();
+        if !(cx.env.is_thread()
+            && cx.clients.stamps.is_on()
+            && cx.clients.get(id.0).is_some_and(qualifies))
+        {
+            return 0;
+        }
+        let age_of = |member: &Member| {
+            cx.env.staleness.ms_of(database_of(member.first_key()))
+                * u32::from(member.spec.may_read_locally())
+        };
+        self.queues[id].burst().map(age_of).min().unwrap_or(0)
     }
 
     /// A bug planted for tests: gives a client the replies to another client's identical reads in flight.
@@ -246,6 +273,7 @@ impl Pipelines {
         if is_shared {
             call.request_id = RequestId::by_nobody(0);
         }
+        let age_ms_max = self.age_ms_max(cx, first) * u32::from(!reading.has_points);
         self.readings.last_number += 1;
         let (number, planted) = (self.readings.last_number, cx.env.config.planted);
         for (at, (part, own)) in (reading.parts.iter_mut().zip(&reading.split.parts)).enumerate() {
@@ -260,6 +288,7 @@ impl Pipelines {
             let owner = Owner::Reads(number, at as u32);
             let mut request = SubRequest::new(&call, request.into_reads(mode), own.slot, owner);
             request.version = self.queues[first].version;
+            request.age_ms_max = age_ms_max;
             request.replica = if is_readonly {
                 Replica::Follower
             } else {

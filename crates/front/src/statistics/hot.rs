@@ -21,7 +21,7 @@ const PAST_WINDOWS: usize = 5;
 const SAMPLES_MIN: u64 = 3;
 
 #[derive(Default, Debug)]
-struct Window {
+pub(super) struct Window {
     names: Vec<Box<[u8]>>,
     /// How many times the sampling rate was halved. Each sample stands for `2^halvings` requests.
     halvings: u32,
@@ -53,11 +53,39 @@ impl HotKeys {
         self.open
             .names
             .extend(names.map(|name| name[..name.len().min(HOT_KEY_BYTES_MAX)].into()));
-        if self.open.names.len() >= HOT_SAMPLES_MAX {
+        self.maybe_halve();
+        self.gap = self.rng.below((2 << self.open.halvings) - 1);
+    }
+
+    fn maybe_halve(&mut self) {
+        while self.open.names.len() >= HOT_SAMPLES_MAX {
             self.open.names.retain(|_| self.rng.chance(1, 2));
             self.open.halvings += 1;
         }
-        self.gap = self.rng.below((2 << self.open.halvings) - 1);
+    }
+
+    pub(crate) fn halvings(&self) -> u32 {
+        self.open.halvings
+    }
+
+    /// On a front thread: samples at the rate of the event loop.
+    pub(crate) fn set_halvings(&mut self, halvings: u32) {
+        self.open.halvings = halvings;
+        self.gap = self.gap.min((2 << halvings) - 2);
+    }
+
+    pub(super) fn take_samples(&mut self) -> Window {
+        Window {
+            names: std::mem::take(&mut self.open.names),
+            ..self.open
+        }
+    }
+
+    pub(super) fn add_samples(&mut self, samples: Window) {
+        let divisor = 1 << self.open.halvings.saturating_sub(samples.halvings);
+        let names = samples.names.into_iter();
+        (self.open.names).extend(names.filter(|_| self.rng.chance(1, divisor)));
+        self.maybe_halve();
     }
 
     pub(crate) fn tick(&mut self) {

@@ -16,6 +16,7 @@ mod latency;
 pub(crate) mod pending;
 mod reset;
 pub(crate) mod slow;
+pub(crate) mod transfer;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -135,6 +136,17 @@ pub struct CommandStatus {
     pub took_us: Powers,
 }
 
+impl CommandStatus {
+    fn add(&mut self, other: &Self) {
+        self.done += other.done;
+        self.refused += other.refused;
+        self.failed += other.failed;
+        self.malformed += other.malformed;
+        self.unknown += other.unknown;
+        self.took_us.add(&other.took_us);
+    }
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct Statistics {
     now_us: u32,
@@ -249,9 +261,9 @@ impl Statistics {
 
     /// Counts an error whose code is not among the known ones.
     #[cold]
-    pub(crate) fn note_code(&mut self, code: &str) {
+    pub(crate) fn note_code(&mut self, code: &str, count: u64) {
         if self.codes.len() < CODES_MAX || self.codes.contains_key(code) {
-            *self.codes.entry(code.to_owned()).or_default() += 1;
+            *self.codes.entry(code.to_owned()).or_default() += count;
         }
     }
 
@@ -308,12 +320,7 @@ impl Statistics {
         commands.dedup_by(|other, sum| {
             let is_same = other.name == sum.name;
             if is_same {
-                sum.done += other.done;
-                sum.refused += other.refused;
-                sum.failed += other.failed;
-                sum.malformed += other.malformed;
-                sum.unknown += other.unknown;
-                sum.took_us.add(&other.took_us);
+                sum.add(other);
             }
             is_same
         });

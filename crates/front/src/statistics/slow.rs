@@ -36,6 +36,13 @@ pub(crate) struct SlowLog {
     ever: u64,
 }
 
+/// The newest entries of a front thread, and the number of all that it has logged since it last reported.
+#[derive(Debug)]
+pub(super) struct NewEntries {
+    newest: VecDeque<Vec<u8>>,
+    count: u64,
+}
+
 struct Entry<'a> {
     when_ms: u64,
     took_us: u64,
@@ -77,6 +84,23 @@ impl SlowLog {
         self.entries.push_front(entry);
         self.entries.truncate(self.capacity());
         self.ever += 1;
+    }
+
+    pub(super) fn take_entries(&mut self) -> NewEntries {
+        NewEntries {
+            newest: std::mem::take(&mut self.entries),
+            count: std::mem::take(&mut self.ever),
+        }
+    }
+
+    pub(super) fn add_entries(&mut self, new: NewEntries) {
+        self.ever += new.count - new.newest.len() as u64;
+        for mut entry in new.newest.into_iter().rev() {
+            entry[8..16].copy_from_slice(&self.ever.to_be_bytes());
+            self.entries.push_front(entry);
+            self.ever += 1;
+        }
+        self.entries.truncate(self.capacity());
     }
 
     fn capacity(&self) -> usize {

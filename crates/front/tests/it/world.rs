@@ -254,6 +254,7 @@ impl World {
             Effect::ReadUsers(_) | Effect::WriteUsers(..) => {
                 unreachable!("no client uses the file")
             }
+            Effect::Mail(_) => unreachable!("the front end has no threads"),
             Effect::Note(text) => self.notes.push(text),
             Effect::Stop => self.stopped = true,
         }

@@ -165,8 +165,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MAX_CLIENTS", value_name = "N")]
     pub max_clients: Option<u32>,
 
-    /// Number of cores to use. Above 1, extra threads serve the clients' sockets, and shards apply costly
-    /// writes in parallel. Without this flag, sockets get threads only under load [default: the cores that
+    /// Number of cores to use. Above 1, front threads serve the clients, and shards apply costly writes in
+    /// parallel. Without this flag, clients move to front threads only under load [default: the cores that
     /// the process may use]
     #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
     pub threads: Option<u16>,

@@ -20,7 +20,7 @@ use crate::identity::{KeptManifest, Manifest, Plan, Shape};
 use crate::metrics::front::SocketMetrics;
 use crate::sockets::TICK;
 use crate::sockets::accept::bind;
-use crate::sockets::table::{Socket, SocketId, SocketOwner};
+use crate::sockets::table::SocketId;
 use crate::testing::TempDir;
 use kvorum_secret::Secret;
 
@@ -45,7 +45,7 @@ fn rig(max_clients: u32) -> Rig {
     rig_in(TempDir::new("event-loop"), max_clients, 1, 1 << 20)
 }
 
-/// Runs a test without I/O threads, and with three.
+/// Runs a test without front threads, and with three.
 fn with_any_threads(test: impl Fn(Rig)) {
     for threads in [1, 4] {
         test(rig_in(TempDir::new("event-loop"), 10, threads, 1 << 20));
@@ -321,13 +321,13 @@ fn a_blocked_client_gets_everything_later() {
         };
         let full = |metrics: &SocketMetrics| metrics.client_bytes_in.get() > 1 << 20;
         rig.run_until("the first megabyte", full);
-        let paused = |core: &mut Core| {
-            core.sockets
-                .table
-                .get(FIRST)
-                .is_some_and(|client| client.paused)
-        };
-        rig.run_until("a pause", |_| paused(&mut rig.event_loop.core()));
+        let last_read = Cell::new((0, Instant::now()));
+        rig.run_until("a pause", |metrics| {
+            if last_read.get().0 != metrics.client_bytes_in.get() {
+                last_read.set((metrics.client_bytes_in.get(), Instant::now()));
+            }
+            last_read.get().1.elapsed() > 20 * TICK
+        });
         assert!(
             rig.event_loop.metrics.sockets.client_bytes_in.get() < asked,
             "not read while nothing can be written"
@@ -372,14 +372,11 @@ fn sockets_change_their_thread_under_traffic() {
     let (wants_threads, moves) = (Cell::new(true), Cell::new(0));
     rig.run_until("all echoes", |_| {
         let sockets = &mut rig.event_loop.core().sockets;
-        let is_there = |first: &mut Socket| {
-            matches!(first.owner, SocketOwner::Thread(_)) == wants_threads.get()
-        };
-        if sockets.table.get(FIRST).is_some_and(is_there) {
+        if sockets.table.get(FIRST).is_none() == wants_threads.get() {
             wants_threads.set(!wants_threads.get());
             moves.set(moves.get() + 1);
         }
-        sockets.place_sockets(wants_threads.get());
+        sockets.use_threads(wants_threads.get());
         clients.iter().all(std::thread::JoinHandle::is_finished)
     });
     for client in clients {

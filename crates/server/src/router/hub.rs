@@ -6,31 +6,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvorum_front::{Effect, Event, Front, PortMode, RouterCore};
+use kvorum_front::{Event, PortMode, RouterCore};
 use tokio::task::AbortHandle;
 
 use super::http::RouterState;
 use crate::control::standby::Role;
 use crate::sockets::accept::{Bound, accept_clients};
-use crate::sockets::{Host, Keeper, Options, Sockets, relay_input, run_driver, runtime, tick};
+use crate::sockets::{Keeper, Options, Sockets, await_mail, run_driver, runtime, tick};
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
 struct Hub {
     sockets: RefCell<Sockets<RouterCore>>,
     shared: Arc<RouterState>,
-}
-
-impl Host for RouterCore {
-    type Effect = Effect;
-
-    fn receive(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
-        self.step(event, effects);
-    }
-
-    fn front(&mut self) -> &mut Front {
-        Self::front(self)
-    }
 }
 
 impl Keeper for Hub {
@@ -53,14 +41,14 @@ pub(crate) fn run(
 ) -> io::Result<()> {
     let runtime = runtime()?;
     let end = runtime.block_on(async {
-        let sockets = Sockets::new(router, Vec::new(), options, shared.metrics.clone())?;
+        let sockets = Sockets::start(router, Vec::new(), options, shared.metrics.clone())?;
         let hub = Rc::new(Hub {
             sockets: RefCell::new(sockets),
             shared,
         });
         let accepting = accept_clients(&hub, clients, PortMode::Redis)?;
         tokio::task::spawn_local(tick(hub.clone()));
-        tokio::task::spawn_local(relay_input(hub.clone()));
+        tokio::task::spawn_local(await_mail(hub.clone()));
         tokio::task::spawn_local(hub.clone().watch_for_stop(accepting));
         let driven = hub.clone();
         run_driver(async move { driven.drive().await })
@@ -68,7 +56,7 @@ pub(crate) fn run(
             .map(|()| hub)
     });
     runtime.shutdown_background();
-    end.map(|hub| hub.sockets().io.stop())
+    end.map(|hub| hub.sockets().post.stop_threads())
 }
 
 impl Hub {
@@ -80,22 +68,11 @@ impl Hub {
         while !stopped {
             wakeup.wait().await;
             let mut sockets = self.sockets();
-            sockets.begin_turn();
+            sockets.begin_turn(self);
             if sockets.maybe_tick() && published.elapsed() >= PUBLISH_INTERVAL {
                 published = self.publish(&mut sockets);
             }
-            while !stopped {
-                sockets.deliver(Event::EndOfTurn);
-                let mut effects = std::mem::take(&mut sockets.effects);
-                for effect in effects.drain(..) {
-                    stopped |= matches!(effect, Effect::Stop);
-                    sockets.carry_out(self, effect);
-                }
-                if !sockets.after_effects(effects) {
-                    break;
-                }
-            }
-            sockets.finish_turn();
+            stopped = sockets.end_turn(self);
         }
     }
 

@@ -78,8 +78,8 @@ pub struct RouterOptions {
     #[arg(long, like_node(), default_value_t = CLIENTS_MAX_DEFAULT)]
     max_clients: u32,
 
-    /// Number of cores to use. Above 1, extra threads serve the clients' sockets; without this flag, they do
-    /// so only under load [default: the cores that the process may use]
+    /// Number of cores to use. Above 1, front threads serve the clients; without this flag, they do so
+    /// only under load [default: the cores that the process may use]
     #[arg(long, like_node())]
     threads: Option<u16>,
 
@@ -148,7 +148,7 @@ pub struct RouterSettings {
     pub max_clients: u32,
     /// The number of cores that the router uses; at least 1.
     pub threads: u16,
-    /// True if the operator gave no `--threads`. I/O threads then work only under load.
+    /// True if the operator gave no `--threads`. Front threads then work only under load.
     pub threads_on_demand: bool,
     /// The lowest level that is logged.
     pub log_level: LogLevel,

@@ -29,8 +29,6 @@ pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
     mode: PortMode,
-    /// The index of the I/O thread for this client's socket; `None` for the event loop.
-    thread: Option<usize>,
 }
 
 /// A bound address, which refuses connections until it listens.
@@ -100,30 +98,20 @@ pub(crate) fn accept_clients(
     let (keeper, listener) = (keeper.clone(), bound.listen()?);
     let task = tokio::task::spawn_local(async move {
         loop {
-            let accepted = listener.accept().await;
-            if let Err(error) =
-                accepted.and_then(|(socket, address)| arrive(&keeper, socket, address, mode))
-            {
-                tracing::warn!("cannot accept a client: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+            match listener.accept().await {
+                Ok((socket, address)) => arrive(&keeper, socket, address, mode),
+                Err(error) => {
+                    tracing::warn!("cannot accept a client: {error}");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
             }
         }
     });
     Ok(task.abort_handle())
 }
 
-fn arrive(
-    keeper: &Rc<impl Keeper>,
-    socket: TcpStream,
-    address: SocketAddr,
-    mode: PortMode,
-) -> std::io::Result<()> {
-    let (socket, thread) = keeper.sockets().io.assign(socket)?;
-    let caller = Caller {
-        address,
-        mode,
-        thread,
-    };
+fn arrive(keeper: &Rc<impl Keeper>, socket: TcpStream, address: SocketAddr, mode: PortMode) {
+    let caller = Caller { address, mode };
     tune(&socket, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     if kvorum_tls::of_process().is_on() {
         greet(keeper, socket, caller);
@@ -134,17 +122,12 @@ fn arrive(
     } else {
         admit(keeper, Stream::plain(socket), caller);
     }
-    Ok(())
 }
 
 pub(super) fn admit(
     keeper: &Rc<impl Keeper>,
     stream: Stream,
-    Caller {
-        address,
-        mode,
-        thread,
-    }: Caller,
+    Caller { address, mode }: Caller,
 ) -> ConnId {
     let sockets = &mut *keeper.sockets();
     let local_address = stream
@@ -152,13 +135,11 @@ pub(super) fn admit(
         .socket()
         .local_addr()
         .map(|local| local.to_string());
-    let conn = sockets.table.insert_client(|conn| match thread {
-        Some(thread) => sockets.io.hand_over(conn, stream, thread),
-        None => table::Socket::here(
-            stream.writer,
-            read(keeper.clone(), table::SocketId::Client(conn), stream.reader),
-        ),
-    });
+    let conn = sockets.table.reserve();
+    let reading = read(keeper.clone(), table::SocketId::Client(conn));
+    sockets
+        .table
+        .move_in(conn, table::Socket::new(stream, reading));
     sockets.metrics.clients_accepted.one();
     sockets.metrics.clients_open.set(sockets.table.clients());
     sockets.step(Event::Opened {

@@ -1,22 +1,22 @@
-//! Decides whether I/O threads would help under the current load.
+//! Decides whether front threads would help under the current load.
 //!
-//! Handing bytes to another thread costs about a quarter more CPU time. That pays only while the event loop
+//! The detour through another thread costs more CPU time. That pays only while the event loop
 //! is busy all the time, and a core is idle.
 
 use std::time::{Duration, Instant};
 
 use crate::usage::{self, Times};
 
-/// I/O threads start if the event loop's CPU usage exceeds this, and `SPARE_PERCENT` of another core is idle.
+/// Front threads start if the event loop's CPU usage exceeds this, and `SPARE_PERCENT` of another core is idle.
 const BUSY_PERCENT: u64 = 90;
 const SPARE_PERCENT: u64 = 60;
-/// I/O threads stop if the event loop's CPU usage falls below this. They also stop if less than
+/// Front threads stop if the event loop's CPU usage falls below this. They also stop if less than
 /// `CROWDED_PERCENT` of a core is idle.
 const CALM_PERCENT: u64 = 30;
 const CROWDED_PERCENT: u64 = 10;
-/// Starting or stopping the I/O threads needs this many measurements in a row that favour it.
+/// Starting or stopping the front threads needs this many measurements in a row that favour it.
 const POLLS_MIN: u32 = 2;
-/// After the I/O threads stop for lack of idle CPU, they stay off for this many measurements.
+/// After the front threads stop for lack of idle CPU, they stay off for this many measurements.
 const RESTING_POLLS: u32 = 60;
 const POLL_MIN: Duration = Duration::from_millis(900);
 
@@ -30,7 +30,7 @@ pub(super) struct Demand {
 #[derive(Default, Debug)]
 struct Policy {
     wants_threads: bool,
-    /// The number of measurements in a row that have favoured starting or stopping the I/O threads.
+    /// The number of measurements in a row that have favoured starting or stopping the front threads.
     polls: u32,
     resting_polls: u32,
 }
@@ -44,7 +44,7 @@ impl Demand {
         }
     }
 
-    /// Returns whether I/O threads would help. Must be called on the event loop's thread.
+    /// Returns whether front threads would help. Must be called on the event loop's thread.
     pub(super) fn measure(&mut self) -> bool {
         let elapsed = self.before.0.elapsed();
         if elapsed < POLL_MIN {

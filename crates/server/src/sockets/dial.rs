@@ -1,12 +1,14 @@
 //! Dialling the links to nodes.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use kvorum_client::ports::client_address_of_http;
 use kvorum_front::{Event, LinkId};
-use kvorum_tls::stream::{Reader, Stream};
+use kvorum_tls::stream::Stream;
 
 use super::accept::tune;
 use super::read::read;
@@ -51,18 +53,22 @@ fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: St
         // The state machine has dropped this link while it was being dialled, so close the socket.
         return;
     }
-    let Stream { reader, writer } = stream;
-    let socket = Socket::here(writer, read_link(keeper.clone(), link, address, reader));
+    let socket = Socket::new(stream, read_link(keeper.clone(), link, address));
     sockets.table.insert_link(link, socket);
     sockets.step(Event::LinkUp { link });
 }
 
-async fn read_link(keeper: Rc<impl Keeper>, link: LinkId, address: String, mut socket: Reader) {
+async fn read_link(keeper: Rc<impl Keeper>, link: LinkId, address: String) {
+    let id = SocketId::Link(link);
+    let first = poll_fn(|context| match keeper.sockets().table.get(id) {
+        Some(socket) => socket.stream.reader.poll_peek(context),
+        None => Poll::Ready(Ok(None)),
+    });
     // A first byte `H` means that an HTTP port was dialled ("HTTP/1.1 400"): no Redis reply begins so.
-    if matches!(socket.peek().await, Ok(Some(b'H'))) {
+    if matches!(first.await, Ok(Some(b'H'))) {
         return learn_client_address(&*keeper, link, address).await;
     }
-    read(keeper, SocketId::Link(link), socket).await;
+    read(keeper, id).await;
 }
 
 /// Closes a link that reached an HTTP port, and queries that port for the client address to dial next.

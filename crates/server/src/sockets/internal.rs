@@ -78,17 +78,11 @@ impl<H: Host> Sockets<H> {
         self.drained.push(conn);
     }
 
-    /// Delivers an internal client's replies and removes it. Returns false if `id` is no internal client.
-    pub(super) fn finish_internal(&mut self, id: SocketId) -> bool {
-        let SocketId::Client(conn) = id else {
-            return false;
-        };
-        let Some(Collected { replies, reply_to }) = self.internal.remove(&conn) else {
-            return false;
-        };
-        self.table.release(conn);
-        // Sending fails if the requester has stopped waiting, which is harmless.
-        let _ = reply_to.send(replies);
-        true
+    /// Delivers a closed client's replies, if it is an internal one.
+    pub(super) fn finish_internal(&mut self, conn: ConnId) {
+        if let Some(Collected { replies, reply_to }) = self.internal.remove(&conn) {
+            // Sending fails if the requester has stopped waiting, which is harmless.
+            let _ = reply_to.send(replies);
+        }
     }
 }

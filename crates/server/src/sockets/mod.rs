@@ -8,19 +8,17 @@
 //! the turn, and carries out the effects. So a turn batches the requests of all clients, and writes once to
 //! each socket.
 //!
-//! While this loop is the bottleneck (`demand`), the accepted sockets belong to I/O threads (`io_threads`).
-//! Dialled links stay here: each carries a whole turn in one write, so another thread would save little and
-//! delay all.
+//! While this loop is the bottleneck (`demand`), busy clients move to threads with loops of the same shape
+//! (`front_threads`).
 
 pub mod accept;
 pub(crate) mod access;
 mod demand;
 mod dial;
+mod front_threads;
 mod greet;
 pub(crate) mod hosts;
 pub(crate) mod internal;
-mod io_thread;
-mod io_threads;
 mod read;
 mod runtime;
 pub(crate) mod table;
@@ -31,35 +29,34 @@ mod write;
 
 use std::cell::RefMut;
 use std::collections::BTreeMap;
-use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 use kvorum_base::ConnId;
-use kvorum_front::{Effect, Event, Front, Process};
+use kvorum_front::{Effect, Event, Front, Process, RouterCore};
 
 use crate::metrics::front::SocketMetrics;
 use crate::secrets::Secrets;
 use crate::usage;
 pub(crate) use access::link_keys;
-use io_thread::SocketCommand;
-use io_threads::IoThreads;
-pub(crate) use io_threads::relay_input;
+use front_threads::Post;
+pub(crate) use front_threads::await_mail;
 pub(crate) use runtime::{run_driver, runtime};
-use table::{SocketId, SocketOwner, Table};
+use table::{SocketId, Table};
 use time::Clocks;
 pub use time::TICK;
 pub(crate) use time::tick;
 pub(crate) use wakeup::Wakeup;
 use wire::SCRATCH_BYTES;
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Options {
     pub max_clients: u32,
     /// The number of cores that the process may use.
     pub threads: u16,
-    /// True if I/O threads work only under load.
+    /// True if front threads work only under load.
     pub threads_on_demand: bool,
     /// The file of ACL LOAD and ACL SAVE.
     pub aclfile: Option<PathBuf>,
@@ -91,7 +88,7 @@ pub(crate) struct Sockets<H: Host> {
     pub(crate) effects: Vec<H::Effect>,
     pub(crate) scratch: Box<[u8]>,
     pub(crate) table: Table,
-    pub(crate) io: IoThreads,
+    pub(crate) post: Post,
     /// Wakes the driver, the task that runs each iteration of the event loop.
     pub(crate) wakeup: Rc<Wakeup>,
     clocks: Clocks,
@@ -115,27 +112,27 @@ pub(crate) struct Sockets<H: Host> {
 }
 
 impl<H: Host> Sockets<H> {
-    /// Creates the sockets of `host`, and starts the I/O threads. `effects` has the I/O actions that `host`
-    /// has already requested.
-    pub(crate) fn new(
+    /// Creates the sockets of one thread. All threads of a process count the time from `began`.
+    fn new(
         host: H,
         effects: Vec<H::Effect>,
         Options {
             max_clients,
-            threads,
-            threads_on_demand,
             aclfile,
+            ..
         }: Options,
         metrics: Arc<SocketMetrics>,
-    ) -> io::Result<Self> {
+        post: Post,
+        began: Instant,
+    ) -> Self {
         let mut sockets = Self {
             host,
             effects,
             scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
             table: Table::default(),
-            io: IoThreads::start(threads, threads_on_demand)?,
+            post,
             wakeup: Rc::default(),
-            clocks: Clocks::new(),
+            clocks: Clocks::new(began),
             metrics,
             max_clients,
             max_clients_set: None,
@@ -149,7 +146,7 @@ impl<H: Host> Sockets<H> {
             dead: Vec::new(),
         };
         sockets.report_clocks();
-        Ok(sockets)
+        sockets
     }
 
     /// Passes an event to the node or router. Does not wake the loop's main task, which is the only caller.
@@ -168,7 +165,8 @@ impl<H: Host> Sockets<H> {
     pub(crate) fn carry_out(&mut self, keeper: &Rc<impl Keeper>, effect: Effect) {
         match effect {
             Effect::Output(conn) if self.internal.contains_key(&conn) => self.collect(conn),
-            Effect::Close(conn) if self.internal.contains_key(&conn) => {
+            // The client is internal, or its front thread has closed the socket.
+            Effect::Close(conn) if self.table.get(SocketId::Client(conn)).is_none() => {
                 self.dead.push((SocketId::Client(conn), String::new()));
             }
             Effect::Output(conn) => self.output(keeper, SocketId::Client(conn)),
@@ -180,6 +178,7 @@ impl<H: Host> Sockets<H> {
                 tokio::task::spawn_local(dial::dial(keeper.clone(), link, address));
             }
             Effect::HangUp(link) => drop(self.table.remove(SocketId::Link(link))),
+            Effect::Mail(to) => self.send_mail(to),
             Effect::ReadUsers(conn) => self.use_aclfile(keeper, conn, None),
             Effect::WriteUsers(conn, text) => self.use_aclfile(keeper, conn, Some(text)),
             Effect::Note(text) => tracing::warn!("{text}"),
@@ -192,7 +191,6 @@ impl<H: Host> Sockets<H> {
     /// `emptied` is the vector that held those actions, passed back for reuse. Returns true if there may be
     /// more actions in this loop iteration.
     pub(crate) fn after_effects(&mut self, emptied: Vec<H::Effect>) -> bool {
-        self.hand_in_resumed();
         let again = !(self.effects.is_empty() && self.drained.is_empty() && self.dead.is_empty());
         if self.effects.is_empty() {
             self.effects = emptied;
@@ -203,7 +201,6 @@ impl<H: Host> Sockets<H> {
         for (id, reason) in std::mem::take(&mut self.dead) {
             self.close(id, &reason);
         }
-        self.io.send_orders();
         again
     }
 
@@ -223,7 +220,7 @@ impl<H: Host> Sockets<H> {
             reads: self.metrics.client_reads.get(),
             writes: self.metrics.client_writes.get(),
             turns: self.metrics.turns.get(),
-            has_io_threads: self.io.is_on(),
+            has_threads: self.post.are_threads_used(),
         }));
     }
 
@@ -233,15 +230,52 @@ impl<H: Host> Sockets<H> {
 
     /// Closes a socket and tells the node or router, at most once. Only dialled sockets report `reason`.
     fn close(&mut self, id: SocketId, reason: &str) {
-        match self.table.remove(id).map(|socket| socket.owner) {
-            Some(SocketOwner::Thread(handed)) => self.io.order(&handed, SocketCommand::Close),
-            None if !self.finish_internal(id) => return,
-            Some(SocketOwner::Here(_)) | None => {}
+        let mut was_open = self.table.remove(id).is_some();
+        if let SocketId::Client(conn) = id
+            && self.table.release(conn)
+        {
+            was_open = true;
+            self.finish_internal(conn);
+            self.metrics.clients_open.set(self.table.clients());
         }
-        self.metrics.clients_open.set(self.table.clients());
+        if !was_open {
+            return;
+        }
         self.step(match id {
             SocketId::Client(conn) => Event::Closed { conn },
             SocketId::Link(link) => Event::LinkDown { link, reason },
         });
+    }
+}
+
+impl Host for RouterCore {
+    type Effect = Effect;
+
+    fn receive(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
+        self.step(event, effects);
+    }
+
+    fn front(&mut self) -> &mut Front {
+        Self::front(self)
+    }
+}
+
+impl Sockets<RouterCore> {
+    /// Ends a turn of a router or a front thread, and carries out its effects. Returns true if it stops.
+    pub(crate) fn end_turn(&mut self, keeper: &Rc<impl Keeper>) -> bool {
+        let mut has_stopped = false;
+        while !has_stopped {
+            self.deliver(Event::EndOfTurn);
+            let mut effects = std::mem::take(&mut self.effects);
+            for effect in effects.drain(..) {
+                has_stopped |= effect == Effect::Stop;
+                self.carry_out(keeper, effect);
+            }
+            if !self.after_effects(effects) {
+                break;
+            }
+        }
+        self.finish_turn();
+        has_stopped
     }
 }

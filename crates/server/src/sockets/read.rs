@@ -1,4 +1,4 @@
-//! Reading from the event loop's own sockets: links, and the clients that no I/O thread has.
+//! Reading from clients and links.
 //!
 //! Each connection has a task, and all share one scratch buffer: a read borrows it only within its poll, and
 //! the core copies what it needs. Reading with `poll_read` matters: a read that does not fill the buffer
@@ -12,17 +12,13 @@ use std::task::{Context, Poll, Waker, ready};
 
 use kvorum_base::ConnId;
 use kvorum_front::Event;
-use kvorum_tls::stream::Reader;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::table::{SocketId, SocketOwner};
+use super::table::SocketId;
 use super::{Host, Keeper, Sockets};
 
-pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) {
-    if let Some(SocketOwner::Here(own)) = keeper.sockets().table.get(id).map(|one| &mut one.owner) {
-        own.reader = Some(reader);
-    }
-    while poll_fn(|context| keeper.sockets().poll_read(id, context)).await {
+pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId) {
+    while poll_fn(|context| keeper.sockets().poll_read(&keeper, id, context)).await {
         // Yield to the loop's main task, which may apply backpressure, and to timers and other sockets.
         tokio::task::yield_now().await;
     }
@@ -30,18 +26,23 @@ pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) 
 
 impl<H: Host> Sockets<H> {
     /// Reads until a read fills the scratch buffer or the connection ends. Returns true if input may be left.
-    fn poll_read(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<bool> {
+    fn poll_read(
+        &mut self,
+        keeper: &Rc<impl Keeper>,
+        id: SocketId,
+        context: &mut Context<'_>,
+    ) -> Poll<bool> {
         while let room = self.read_bytes_max(id)
             && let Some(socket) = self.table.get(id)
-            && let SocketOwner::Here(own) = &mut socket.owner
-            && let Some(reader) = &mut own.reader
         {
             if socket.paused {
-                own.paused_reader = Some(context.waker().clone());
+                socket.paused_reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
             let mut buffer = ReadBuf::new(&mut self.scratch[..room]);
-            if let Err(error) = ready!(Pin::new(reader).poll_read(context, &mut buffer)) {
+            if let Err(error) =
+                ready!(Pin::new(&mut socket.stream.reader).poll_read(context, &mut buffer))
+            {
                 self.close(id, &error.to_string());
                 break;
             }
@@ -54,7 +55,7 @@ impl<H: Host> Sockets<H> {
                 }
                 break;
             }
-            self.hand_in(id, len);
+            self.hand_in(keeper, id, len);
             if len == room {
                 return Poll::Ready(true);
             }
@@ -74,12 +75,13 @@ impl<H: Host> Sockets<H> {
     }
 
     /// Passes the first `len` bytes of the scratch buffer to the node or router, as this socket's input.
-    fn hand_in(&mut self, id: SocketId, len: usize) {
+    fn hand_in(&mut self, keeper: &Rc<impl Keeper>, id: SocketId, len: usize) {
         self.report_clocks();
+        self.take_mail(keeper);
         let event = match id {
             SocketId::Client(conn) => {
-                self.count_read(len);
-
+                self.metrics.client_reads.one();
+                self.metrics.client_bytes_in.add(len as u64);
                 Event::Bytes {
                     conn,
                     data: &self.scratch[..len],
@@ -92,11 +94,6 @@ impl<H: Host> Sockets<H> {
         };
         self.host.receive(event, &mut self.effects);
         self.wakeup.notify();
-    }
-
-    pub(super) fn count_read(&self, len: usize) {
-        self.metrics.client_reads.one();
-        self.metrics.client_bytes_in.add(len as u64);
     }
 
     /// Stops reading from a client, as backpressure.
@@ -117,12 +114,11 @@ impl<H: Host> Sockets<H> {
         let socket = self.table.get(SocketId::Client(conn));
         if let Some(socket) = socket.filter(|socket| !socket.closing) {
             socket.paused = false;
-            match &mut socket.owner {
-                SocketOwner::Here(own) => {
-                    own.paused_reader.take().into_iter().for_each(Waker::wake);
-                }
-                SocketOwner::Thread(_) => self.io.resumed.push(conn),
-            }
+            socket
+                .paused_reader
+                .take()
+                .into_iter()
+                .for_each(Waker::wake);
         }
     }
 }

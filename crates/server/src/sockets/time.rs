@@ -18,16 +18,16 @@ pub const TICK: Duration = Duration::from_millis(10);
 
 pub(super) struct Clocks {
     /// The origin of the monotonic clock.
-    began: Instant,
+    pub(super) began: Instant,
     /// True if the start time of the current loop iteration has been reported to the state machine.
-    is_awake: bool,
+    pub(super) is_awake: bool,
     tick_due: bool,
 }
 
 impl Clocks {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(began: Instant) -> Self {
         Self {
-            began: Instant::now(),
+            began,
             is_awake: false,
             tick_due: false,
         }
@@ -62,9 +62,12 @@ impl<H: Host> Sockets<H> {
         self.deliver(Event::Clocks(now_us, UnixMillis(unix_ms())));
     }
 
-    pub(crate) fn begin_turn(&mut self) {
-        self.metrics.turns.one();
+    pub(crate) fn begin_turn(&mut self, keeper: &Rc<impl Keeper>) {
+        if !self.is_front_thread() {
+            self.metrics.turns.one();
+        }
         self.report_clocks();
+        self.take_mail(keeper);
     }
 
     /// Passes a timer tick to the state machine if one is due, and returns true if so.

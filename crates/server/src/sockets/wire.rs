@@ -1,4 +1,4 @@
-//! Socket helpers that the event loop and the I/O threads share.
+//! Writing output to a socket, and the sizes of reads and writes.
 
 use std::io::{self, IoSlice};
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! Writing to clients and links.
 //!
-//! Once a turn the driver writes each connection's output, or hands it to the connection's I/O thread. Waking
-//! a task would cost more than the write. Only a full socket of the event loop gets a task, which ends when
-//! all output is written.
+//! Once a turn the driver writes each connection's output. Waking a task would cost more than the write. Only a
+//! full socket gets a task, which ends when all output is written.
 
 use std::io;
 use std::rc::Rc;
@@ -12,13 +11,12 @@ use kvorum_base::ConnId;
 use kvorum_front::Event;
 use kvorum_resp::OutBuf;
 
-use super::io_thread::SocketCommand;
-use super::table::{SocketId, SocketOwner};
+use super::table::SocketId;
 use super::wire::{CLOSE_TIMEOUT, write_all};
 use super::{Host, Keeper, Sockets};
 
 impl<H: Host> Sockets<H> {
-    /// Writes a socket's output. If the socket is full and no I/O thread owns it, spawns a task for the rest.
+    /// Writes a socket's output. If the socket is full, spawns a task for the rest.
     pub(super) fn output(&mut self, keeper: &Rc<impl Keeper>, id: SocketId) {
         if self.table.get(id).is_none_or(|socket| socket.blocked) {
             return;
@@ -28,12 +26,10 @@ impl<H: Host> Sockets<H> {
         match (written, id) {
             (Err(error), _) => self.dead.push((id, error.to_string())),
             _ if socket.blocked => {
-                if matches!(socket.owner, SocketOwner::Here(_)) {
-                    let keeper = keeper.clone();
-                    tokio::task::spawn_local(std::future::poll_fn(move |context| {
-                        keeper.sockets().poll_write(id, context)
-                    }));
-                }
+                let keeper = keeper.clone();
+                tokio::task::spawn_local(std::future::poll_fn(move |context| {
+                    keeper.sockets().poll_write(id, context)
+                }));
             }
             _ if socket.closing => self.dead.push((id, String::new())),
             (_, SocketId::Client(conn)) if socket.paused => self.drained.push(conn),
@@ -41,7 +37,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Writes as much output as the socket or its I/O thread accepts. Marks it blocked if some is left.
+    /// Writes as much output as the socket accepts. Marks it blocked if some is left.
     fn write(&mut self, id: SocketId) -> io::Result<()> {
         let Some(socket) = self.table.get(id) else {
             return Ok(());
@@ -60,22 +56,7 @@ impl<H: Host> Sockets<H> {
                 metrics.client_writes.one();
             }
         };
-        socket.blocked = match &mut socket.owner {
-            SocketOwner::Here(own) => !write_all(&own.writer, out, count)?,
-            SocketOwner::Thread(handed) => {
-                let part = out.take_front(if handed.is_recalled {
-                    0
-                } else {
-                    handed.writable_bytes
-                });
-                if !part.is_empty() {
-                    count(part.len());
-                    handed.writable_bytes -= part.len();
-                    self.io.order(handed, SocketCommand::Write(part));
-                }
-                !out.is_empty()
-            }
-        };
+        socket.blocked = !write_all(&socket.stream.writer, out, count)?;
         Ok(())
     }
 
@@ -100,7 +81,7 @@ impl<H: Host> Sockets<H> {
     }
 
     /// Writes more of a full socket's output, and notifies the state machine once all is written.
-    pub(super) fn write_on(&mut self, id: SocketId) {
+    fn write_on(&mut self, id: SocketId) {
         if let Err(error) = self.write(id) {
             return self.close(id, &error.to_string());
         }
@@ -112,13 +93,16 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Continues to write a blocked socket of this thread whenever it is writable, until all is written.
+    /// Continues to write a blocked socket whenever it is writable, until all is written.
     fn poll_write(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<()> {
-        while let Some(socket) = self.table.get(id).filter(|socket| socket.blocked)
-            && let SocketOwner::Here(own) = &socket.owner
-        {
+        while let Some(socket) = self.table.get(id).filter(|socket| socket.blocked) {
             // Ignore an error here: the write reports it.
-            let _ = ready!(own.writer.socket().poll_write_ready(context));
+            let _ = ready!(socket.stream.writer.socket().poll_write_ready(context));
+            if self.clocks.is_awake {
+                // The replies of this turn must follow its mail to other threads.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             self.write_on(id);
         }
         Poll::Ready(())

@@ -46,6 +46,9 @@ marks! {
     Batches = "batches of writes",
     /// A member of a batch could not run, and its client's commands were sent again.
     StoppedRuns = "runs stopped in batches",
+    /// A client has moved from an event loop to a front thread, or back.
+    ClientsMoved = "moves between threads",
+    ThreadsPaused = "pauses of front threads",
     /// One transaction changed JSON documents and a Bloom filter in several shards.
     DocumentsOverShards = "steps on documents over shards",
     /// A search gave the same result by index as by a full scan, on every shard.

@@ -34,6 +34,7 @@ use super::client::{Connection, Listener};
 use super::coverage::Mark;
 use super::options::node_id;
 use super::sockets::{Arrival, Server, Sockets};
+use super::threads::Threads;
 use super::upgrades;
 use crate::bugs;
 use crate::disk::{Disk, FileName};
@@ -300,8 +301,9 @@ impl Host {
         let seed = state.prng.next_u64();
         let mut effects = Vec::new();
         state.disk.sync_directory();
-        let node = self.load(&mut state, config, seed, &mut effects);
+        let mut node = self.load(&mut state, config, seed, &mut effects);
         cluster.trace(|| format!("node {}: life {life} begins", node_id(self.index)));
+        let threads = Threads::start(node.front(), &cluster, life);
         state.process = Some(Process {
             node,
             binary_level,
@@ -309,7 +311,7 @@ impl Host {
             inbox: VecDeque::new(),
             is_turn_due: false,
             is_paused: false,
-            sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
+            sockets: Sockets::new(Rc::<Self>::downgrade(self), life, threads),
             usage: Usage::since(cluster.world.now()),
             counted: Counters::default(),
             counted_at_front: kvorum_front::Counters::default(),

@@ -7,6 +7,7 @@
 //! - [`client`], [`reply`]: a client's end of a connection;
 //! - `operator`: admin requests to a node;
 //! - [`router`]: a router and the machine under it;
+//! - `threads`: the front threads of both;
 //! - [`workload`]: the clients' requests; `transactions` and `jobs` are parts of it;
 //! - [`spans`]: clients whose requests span shards;
 //! - `caches`: clients that track keys, and eviction;
@@ -79,6 +80,7 @@ pub mod schedule;
 mod sockets;
 pub mod spans;
 pub(crate) mod subscriptions;
+mod threads;
 mod transactions;
 mod upgrades;
 pub(crate) mod workers;

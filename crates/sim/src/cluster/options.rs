@@ -160,6 +160,8 @@ pub struct Options {
     pub evicts: bool,
     /// True if replicas apply even single commands on a background thread, with a delay of up to 2 ms.
     pub has_threads: bool,
+    /// The number of front threads of each node and router.
+    pub front_threads: usize,
     /// True if a cross-shard request sends its commands to the shard that owns a key even for tiny values.
     /// Normally it fetches such a value from that shard.
     pub has_remote_keys: bool,
@@ -264,6 +266,7 @@ impl Options {
             staleness_ms: 0,
             is_exact: false,
             has_threads: seed % 5 < 2,
+            front_threads: 0,
             has_remote_keys: matches!(seed % 7, 1 | 3 | 5),
             evicts: false,
             routers: draw_routers(seed),

@@ -16,6 +16,7 @@ use super::client::{Connection, Listener};
 use super::coverage::Mark;
 use super::options::{LINK_KEYS, addresses_of, node_id};
 use super::sockets::{Arrival, Server, Sockets};
+use super::threads::Threads;
 use crate::checkers::time::true_time;
 use crate::world::ms;
 
@@ -110,7 +111,7 @@ impl RouterHost {
             true => self.index == 0,
             false => state.prng.chance(1, 2),
         };
-        let router = RouterCore::new(Config {
+        let mut router = RouterCore::new(Config {
             seeds: seeds.collect(),
             // Without the cluster secret, a router gets links on which a node replies strictly in request
             // order.
@@ -128,13 +129,14 @@ impl RouterHost {
             planted: options.planted,
             ..Config::default()
         });
+        let threads = Threads::start(router.front(), &cluster, life);
         state.process = Some(Process {
             router,
             life,
             inbox: VecDeque::new(),
             is_turn_due: false,
             is_paused: false,
-            sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
+            sockets: Sockets::new(Rc::<Self>::downgrade(self), life, threads),
             counted: kvorum_front::Counters::default(),
         });
         drop(state);
@@ -286,15 +288,24 @@ impl RouterHost {
         let mut effects = Vec::new();
         let now = cluster.world.now();
         let wall = UnixMillis(true_time(now).saturating_add_signed(self.wall_offset_ms.get()));
-        for event in [
+        let time = [
             Event::Moment(now.0 as u32),
             Event::Clocks(now.0 as u32, wall),
-        ] {
+        ];
+        for event in time {
             process.router.step(event, &mut effects);
         }
-        for incoming in std::mem::take(&mut process.inbox) {
-            let event = match &incoming {
-                Incoming::Socket(arrival) => process.sockets.event(arrival),
+        let waiting = (process.sockets).run_threads(process.router.front(), time, &cluster);
+        for incoming in
+            (waiting.into_iter().map(Incoming::Socket)).chain(std::mem::take(&mut process.inbox))
+        {
+            let own;
+            let event = match incoming {
+                Incoming::Socket(arrival) => {
+                    own = process.sockets.threads.divert(arrival);
+                    own.as_ref()
+                        .and_then(|arrival| process.sockets.event(arrival))
+                }
                 Incoming::Tick => Some(Event::Tick),
                 Incoming::Shutdown => Some(Event::Shutdown),
             };
@@ -314,7 +325,7 @@ impl RouterHost {
                 .carry_out(effect, process.router.front(), &cluster);
             process.inbox.extend(next.into_iter().map(Incoming::Socket));
         }
-        if !process.inbox.is_empty() {
+        if !process.inbox.is_empty() || process.sockets.threads.have_work(now) {
             self.schedule_turn(&mut state);
         }
         drop(state);

@@ -10,6 +10,7 @@ use kvorum_resp::OutBuf;
 use super::Cluster;
 use super::client::{Connection, Listener, Received};
 use super::options::port_at;
+use super::threads::Threads;
 
 /// A socket event that waits for the process's next event-loop iteration.
 pub(super) enum Arrival {
@@ -20,6 +21,16 @@ pub(super) enum Arrival {
     LinkUp(LinkId, Rc<Connection>),
     LinkDown(LinkId),
     LinkBytes(LinkId, Vec<u8>),
+}
+
+impl Arrival {
+    /// Returns the connection of an event that its owner gets, which may be a front thread.
+    pub(super) fn conn(&self) -> Option<ConnId> {
+        match self {
+            Self::Closed(conn) | Self::Bytes(conn, _) | Self::Drained(conn) => Some(*conn),
+            Self::Opened(..) | Self::LinkUp(..) | Self::LinkDown(_) | Self::LinkBytes(..) => None,
+        }
+    }
 }
 
 /// A simulated machine that accepts connections: a node or a router.
@@ -40,6 +51,7 @@ pub(super) struct Sockets {
     /// The ids of closed connections, ready for reuse with an incremented generation.
     free: Vec<ConnId>,
     links: BTreeMap<LinkId, Rc<Connection>>,
+    pub(super) threads: Threads,
 }
 
 fn take_all(output: Option<&mut OutBuf>) -> Vec<u8> {
@@ -47,7 +59,7 @@ fn take_all(output: Option<&mut OutBuf>) -> Vec<u8> {
 }
 
 impl Sockets {
-    pub(super) fn new(server: Weak<dyn Server>, life: u64) -> Self {
+    pub(super) fn new(server: Weak<dyn Server>, life: u64, threads: Threads) -> Self {
         Self {
             server,
             life,
@@ -55,6 +67,7 @@ impl Sockets {
             unread: BTreeMap::new(),
             free: Vec::new(),
             links: BTreeMap::new(),
+            threads,
         }
     }
 
@@ -120,8 +133,28 @@ impl Sockets {
         })
     }
 
-    /// Executes a socket effect of the node or router. Returns the socket events that result from it.
+    /// Executes an effect of a node's or router's event loop. Returns the socket events that result from it.
     pub(super) fn carry_out(
+        &mut self,
+        effect: Effect,
+        front: &mut Front,
+        cluster: &Rc<Cluster>,
+    ) -> Vec<Arrival> {
+        match effect {
+            Effect::Mail(to) => self.mail_to_thread(front, to, cluster),
+            Effect::Close(conn) => self.threads.forget(conn),
+            _ => {}
+        }
+        self.carry_out_at_socket(effect, front, cluster)
+    }
+
+    /// Returns the bytes that have arrived while a connection was paused, and ends its pause.
+    pub(super) fn resume(&mut self, conn: ConnId) -> Vec<Arrival> {
+        let unread = self.unread.remove(&conn).into_iter().flatten();
+        unread.map(|bytes| Arrival::Bytes(conn, bytes)).collect()
+    }
+
+    pub(super) fn carry_out_at_socket(
         &mut self,
         effect: Effect,
         front: &mut Front,
@@ -136,10 +169,8 @@ impl Sockets {
                 return vec![Arrival::Closed(conn)];
             }
             Effect::Pause(conn) => drop(self.unread.entry(conn).or_default()),
-            Effect::Resume(conn) => {
-                let unread = self.unread.remove(&conn).into_iter().flatten();
-                return unread.map(|bytes| Arrival::Bytes(conn, bytes)).collect();
-            }
+            Effect::Resume(conn) => return self.resume(conn),
+            Effect::Mail(_) => {}
             Effect::Dial { link, address } => self.dial(link, &address, cluster),
             Effect::LinkOutput(link) => {
                 if let Some(connection) = self.links.get(&link) {

@@ -32,6 +32,7 @@ mod scenes;
 mod simulation;
 mod speculation;
 mod texts;
+mod threads;
 mod time;
 mod tracking;
 mod tracking_scenes;

@@ -56,7 +56,7 @@ impl Distance {
 impl Remote {
     /// Returns true if the round trip from this process to any node is long.
     pub(crate) fn has_far_node(&self) -> bool {
-        self.main_links().any(|link| link.distance.is_far())
+        self.is_loop_far || self.main_links().any(|link| link.distance.is_far())
     }
 
     pub(super) fn maybe_probe(&mut self, env: &Env, index: u32) {

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Slot, SlotSet, Term};
@@ -23,10 +24,25 @@ pub(super) struct Shards {
     sole: Option<GroupId>,
     /// The union of [`Led::avoided`], unless it is empty.
     avoided: Option<SlotSet>,
+    /// The slots whose primaries are in this process.
+    own: SlotSet,
+}
+
+/// What a front thread needs of the event loop's [`Remote`] to plan its requests.
+#[derive(Clone, Debug)]
+pub(crate) struct Routes {
+    shards: Arc<Shards>,
+    has_far_node: bool,
+}
+
+impl Routes {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.shards, &other.shards) && self.has_far_node == other.has_far_node
+    }
 }
 
 impl Shards {
-    fn of(mut all: Vec<&Led>) -> Self {
+    fn of(mut all: Vec<&Led>, own: &[Led]) -> Self {
         // If two nodes claim to lead the same group, keep the one with the higher term.
         all.sort_by_key(|led| (led.leadership.group, Reverse(led.leadership.term)));
         all.dedup_by_key(|led| led.leadership.group);
@@ -44,6 +60,7 @@ impl Shards {
                 .then(|| Some(all.get(usize::from(index_of_slot[0]))?.leadership.group))
                 .flatten(),
             avoided: (!avoided.is_empty()).then_some(avoided),
+            own: SlotSet::of_runs(own.iter().flat_map(|led| led.slots.runs())),
             index_of_slot,
         }
     }
@@ -101,10 +118,28 @@ impl Remote {
         self.shards().avoided.as_ref()
     }
 
+    /// Returns true if this process has reported that it leads a slot.
     #[inline]
-    fn shards(&self) -> &Shards {
-        self.shards
-            .get_or_init(|| Shards::of(self.all_led().collect()))
+    pub(crate) fn is_led_here(&self, slot: Slot) -> bool {
+        self.shards().own.contains(slot)
+    }
+
+    #[inline]
+    fn shards(&self) -> &Arc<Shards> {
+        let own = || self.own_led.as_deref().unwrap_or_default();
+        (self.shards).get_or_init(|| Arc::new(Shards::of(self.all_led().collect(), own())))
+    }
+
+    pub(crate) fn routes(&self) -> Routes {
+        Routes {
+            shards: Arc::clone(self.shards()),
+            has_far_node: self.has_far_node(),
+        }
+    }
+
+    pub(crate) fn follow_routes(&mut self, routes: Routes) {
+        (self.shards, self.is_loop_far) = (routes.shards.into(), routes.has_far_node);
+        self.points.clear();
     }
 
     /// Drops the cached slot-to-group table, after a node has reported other primaries or has disconnected.

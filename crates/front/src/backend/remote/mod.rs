@@ -14,7 +14,7 @@
 //! the password.
 
 mod distance;
-mod leaders;
+pub(crate) mod leaders;
 pub(crate) mod life;
 pub(crate) mod link;
 pub(crate) mod map;
@@ -25,6 +25,7 @@ pub(crate) mod wire;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
+use std::sync::Arc;
 
 use kvorum_base::Slot;
 use kvorum_kv::Point;
@@ -93,7 +94,9 @@ pub(crate) struct Remote {
     touched: Vec<u32>,
     pub(crate) map: Map,
     /// A cache of the group of each slot, built on demand from the groups that the nodes lead.
-    shards: OnceCell<Shards>,
+    shards: OnceCell<Arc<Shards>>,
+    /// True on a front thread if its event loop has a far node.
+    is_loop_far: bool,
     /// The last applied log entry that each shard has reported. This is cleared when a connection breaks,
     /// since the cluster may have been recreated meanwhile with the same group ids.
     pub(crate) points: BTreeMap<Shard, Point>,

@@ -391,7 +391,7 @@ impl Speculation {
     /// Counts the work of a script run outside the Raft log as load on its first request's keys.
     fn count_work(&self, run: &Run, groups: &mut dyn Groups) {
         let (spec, args) = &self.requests.all[0];
-        let is_routed = matches!(self.asker, Requester::Queue(_));
+        let is_routed = matches!(self.asker, Requester::Queue(_) | Requester::Thread(_));
         groups.count_read(spec, args.as_args(), is_routed, run.units);
     }
 

@@ -4,6 +4,7 @@
 //!   the connection's writes, and a pipeline that needs a log entry anyway gets only one.
 //! - *A link* brings the speculations of a router, or of a node that lacks the replica of the first key. They
 //!   are never forwarded twice.
+//! - *A front thread* has no replicas, and passes its speculations to the event loop.
 //! - *A cluster client* has no queue, so only a request that is alone on its connection speculates.
 //!
 //! ```text
@@ -17,13 +18,14 @@ use kvorum_kv::burst::{self, Answers, Role};
 use kvorum_kv::command::table;
 use kvorum_kv::speculation::{CONFIRM, Replica, Requests, is_candidate, is_plain_read};
 use kvorum_kv::{Poll, Spec, keys_of, slot_of_keys};
-use kvorum_resp::ArgsBuf;
+use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version};
 
 use super::long::LongSpeculation;
 use super::writers::{Fingerprint, fingerprint};
 use super::{Ending, Speculation};
 use crate::backend::local::Groups;
 use crate::context::Context;
+use crate::dispatch::table::SubRequest;
 use crate::event::PortMode;
 use crate::limits::BURST_COST_MAX;
 use crate::merge::merge_of;
@@ -43,6 +45,7 @@ pub(super) enum Requester {
     Queue(QueueId),
     /// Another front end, with the name and arrival time of each command for the statistics.
     Link(Vec<Stamp>),
+    Thread(Box<SubRequest>),
     ClusterClient(Fingerprint),
 }
 
@@ -99,6 +102,13 @@ impl Fallback {
             put_block(&mut bytes, name);
         }
         bytes
+    }
+}
+
+fn write_ending(ending: &Ending, replies: &mut Replies<'_>) {
+    match ending {
+        Ok(answered) => burst::reply_answers(answered, &[], replies),
+        Err(fallback) => burst::reply_answers(&[], &fallback.encode(), replies),
     }
 }
 
@@ -167,22 +177,38 @@ impl Pipelines {
 
     /// Tries another front end's commands as reads, outside the Raft log. `call` is a valid KVORUM.LINK TRY.
     pub(crate) fn speculate_for_link(&mut self, cx: &Context, call: &Call<'_>, stamps: Vec<Stamp>) {
-        let members = burst::members(call.args);
+        let (request_id, deadline_tick) = (call.request_id, call.deadline_tick);
+        let version = (cx.clients[request_id.conn].connection).version(request_id.seq);
+        let requests = self.requests_of(cx, call.args, version);
+        self.speculations
+            .begin(Requester::Link(stamps), request_id, deadline_tick, requests);
+    }
+
+    /// Tries a front thread's commands as reads, here or at a node with their replica.
+    pub(crate) fn speculate_for_thread(&mut self, cx: &Context, request: SubRequest) {
         let requests = Requests {
-            all: members
-                .map(|one| (one.spec, one.spelled_out(call.args)))
-                .collect(),
-            version: cx.clients[call.request_id.conn]
-                .connection
-                .version(call.request_id.seq),
+            may_move: true,
+            ..self.requests_of(cx, request.args.as_args(), request.version)
+        };
+        let (request_id, deadline_tick) = (request.request_id, request.deadline_tick);
+        (self.speculations).begin(
+            Requester::Thread(Box::new(request)),
+            request_id,
+            deadline_tick,
+            requests,
+        );
+    }
+
+    /// Returns the commands of a KVORUM.LINK TRY.
+    fn requests_of(&self, cx: &Context, args: Args<'_>, version: Version) -> Requests {
+        Requests {
+            all: (burst::members(args).map(|one| (one.spec, one.spelled_out(args)))).collect(),
+            version,
             has_one_shard: false,
             may_move: false,
             seed: self.speculations.next_seed(cx),
             ..Requests::default()
-        };
-        let (request_id, deadline_tick) = (call.request_id, call.deadline_tick);
-        self.speculations
-            .begin(Requester::Link(stamps), request_id, deadline_tick, requests);
+        }
     }
 
     /// Tries a cluster client's script or transaction as a read, if that is promising. Returns true if so.
@@ -292,7 +318,7 @@ impl Pipelines {
             let Speculation { request_id, .. } = *one;
             let counters = &mut cx.env.counters;
             match &ending {
-                _ if matches!(one.asker, Requester::Link(_)) => {}
+                _ if matches!(one.asker, Requester::Link(_) | Requester::Thread(_)) => {}
                 Ok(replies) => counters.speculations_confirmed += replies.len() as u64,
                 Err(_) => counters.speculations_given_up += 1,
             }
@@ -301,19 +327,16 @@ impl Pipelines {
                 (Requester::Queue(id), Ok(replies)) => self.answer_flight(cx, id, &replies),
                 (Requester::Queue(id), Err(fallback)) => self.leave_to_log(id, fallback),
                 (Requester::Link(mut stamps), ending) => {
-                    let note = ending
-                        .as_ref()
-                        .err()
-                        .map(Fallback::encode)
-                        .unwrap_or_default();
-                    let answered = ending.unwrap_or_default();
-                    stamps.truncate(answered.len());
+                    stamps.truncate(ending.as_ref().map_or(0, Vec::len));
                     if let Some(link) = cx.clients.get_mut(request_id.conn) {
                         link.bursts.insert(request_id.seq, stamps);
                     }
-                    (cx.clients).reply(request_id, |out| {
-                        burst::reply_answers(&answered, &note, out);
-                    });
+                    (cx.clients).reply(request_id, |replies| write_ending(&ending, replies));
+                }
+                (Requester::Thread(request), ending) => {
+                    let mut out = OutBuf::new();
+                    write_ending(&ending, &mut Replies::client(&mut out, request.version));
+                    cx.answer_thread(*request, &Outcome::Done(&out.to_vec()));
                 }
                 (Requester::ClusterClient(script), Ok(replies)) => {
                     writers.note_reply(script);

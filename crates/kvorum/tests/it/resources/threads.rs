@@ -51,7 +51,7 @@ fn the_threads_of_an_idle_node_do_not_run() {
             let reply = client.query(&["EVAL", script, "1", "k"]);
             assert_eq!(reply.expect("a reply"), Reply::Integer(1));
         }
-        let runs = || ["kvorum-io", "kvorum-apply"].map(|name| runs_of(&node, name));
+        let runs = || ["kvorum-front", "kvorum-apply"].map(|name| runs_of(&node, name));
         assert_eq!(runs().map(|all| all.len()), expected);
         wait_for("a pause of all these threads", || {
             let before = runs();
@@ -73,7 +73,7 @@ fn a_slow_reader_gets_its_whole_reply_from_a_node_that_stops() {
         ask(node.redis_port(), &["SET", "k", &value]).expect("a reply"),
         ok()
     );
-    // Some of the replies end between the buffer of the socket and that of its thread.
+    // Some of the replies end just beyond the buffer of the socket.
     let mut clients = LENGTHS.map(|len| {
         let mut client = Client::connect(node.redis_port()).expect("connected");
         client

@@ -92,6 +92,7 @@ pub(crate) fn command_for(path: &Path, arguments: &[&str]) -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("KVORUM_")) {
         command.env_remove(name);
     }
+    command.envs(std::env::var("KVORUM_TEST_THREADS").map(|threads| ("KVORUM_THREADS", threads)));
     command.args(arguments).stdin(Stdio::null());
     command
 }

@@ -9,7 +9,7 @@ use crate::support::resp::request;
 
 /// Costly enough for a parallel step.
 const COUNT_UP: &str = "for i = 1, 10000 do end return redis.call('INCR', KEYS[1])";
-/// Together far more than the buffers of a socket and an I/O thread hold.
+/// Together far more than the buffers of a socket hold.
 const SLOW_READS: usize = 200;
 const VALUE_BYTES: usize = 100_000;
 

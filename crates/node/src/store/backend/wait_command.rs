@@ -51,7 +51,9 @@ impl Waits {
         let mut open = Vec::from_iter(led.map(|group| (last_write(order, group.id), group.id)));
         // Keep the groups that the connection wrote to. If there are none, count the followers of one group.
         open.sort_by_key(|(batch, _)| std::cmp::Reverse(*batch));
-        open.truncate(open.partition_point(|(batch, _)| *batch > 0).max(1));
+        if order.is_none_or(|order| !order.has_unlisted_writes) {
+            open.truncate(open.partition_point(|(batch, _)| *batch > 0).max(1));
+        }
         let until_tick = (ms > 0).then(|| env.now_tick + ms.div_ceil(env.config.tick_ms));
         self.0.push(Wait {
             to: request.to,

@@ -54,6 +54,7 @@ impl Host {
         }
         let mut effects = Vec::new();
         process.report_time(now_us as u32, wall, &mut effects);
+        process.run_threads(now_us as u32, wall, &cluster);
         process.work(cpu, cluster.world.now(), &mut effects);
         let reads_before = process.counted.reads;
         let counters = *process.node.counters();
@@ -102,6 +103,10 @@ impl Host {
         }
         self.check_suspension(&mut state);
         let is_over = self.carry_out(&mut state, effects, &cluster);
+        let now = cluster.world.now();
+        if (state.process.iter()).any(|process| process.sockets.threads.have_work(now)) {
+            self.schedule_turn(&mut state);
+        }
         drop(state);
         if is_over {
             self.end(End::Killed);
@@ -355,6 +360,15 @@ impl Process {
         self.node.step(Event::Clocks(now_us, wall), effects);
     }
 
+    fn run_threads(&mut self, now_us: u32, wall: UnixMillis, cluster: &Rc<Cluster>) {
+        use kvorum_front::Event::{Clocks, Moment};
+        let time = [Moment(now_us), Clocks(now_us, wall)];
+        let waiting = self.sockets.run_threads(self.node.front(), time, cluster);
+        for arrival in waiting.into_iter().rev() {
+            self.inbox.push_front(Incoming::Socket(arrival));
+        }
+    }
+
     /// Passes all queued events to the node, ends its event-loop iteration, and charges the CPU time.
     fn work(&mut self, cpu: Option<super::Cpu>, now: Time, effects: &mut Vec<Effect>) {
         for incoming in std::mem::take(&mut self.inbox) {
@@ -368,10 +382,13 @@ impl Process {
 
     fn take_in(&mut self, incoming: Incoming, effects: &mut Vec<Effect>) {
         let event = match incoming {
-            Incoming::Socket(ref arrival) => match self.sockets.event(arrival) {
-                Some(event) => Event::Front(event),
-                None => return,
-            },
+            Incoming::Socket(arrival) => {
+                let own = self.sockets.threads.divert(arrival);
+                if let Some(event) = own.as_ref().and_then(|arrival| self.sockets.event(arrival)) {
+                    self.node.step(Event::Front(event), effects);
+                }
+                return;
+            }
             Incoming::Peer { from, frame } => Event::Peer { from, frame },
             Incoming::PeerReset(node) => Event::PeerReset { node },
             Incoming::Synced(upto) => Event::Synced { upto },
