@@ -86,6 +86,7 @@ fn with_large_values(scene: impl AsyncFn(&Ring, &str)) {
     let options = Options {
         has_remote_keys: true,
         segment_bytes: 1 << 20,
+        log_bytes_target: 16 << 20,
         ..options(3)
     };
     Ring::run(options, async |ring| {
