@@ -22,6 +22,8 @@ pub struct App {
     pub(crate) built_in: bool,
     /// True if a record whose value is an empty cell or a JSON `null` is skipped.
     pub(crate) skips_nulls: bool,
+    /// Returns true if the map reads characters, and so needs UTF-8. Other maps only pass bytes on.
+    pub(crate) needs_text: fn(&Setup) -> bool,
     /// For the table apps `group` and `join`: the operation that runs instead of `map` and `reduce`.
     pub(crate) operation: Option<Operation>,
 }
@@ -77,6 +79,7 @@ impl App {
             reducers: None,
             built_in: false,
             skips_nulls: false,
+            needs_text: |_| false,
             operation: None,
         }
     }
@@ -113,6 +116,11 @@ impl App {
     #[must_use]
     pub fn reducers(mut self, reducers: u32) -> Self {
         self.reducers = Some(reducers);
+        self
+    }
+
+    pub(crate) fn needing_text(mut self, needs_text: fn(&Setup) -> bool) -> Self {
+        self.needs_text = needs_text;
         self
     }
 

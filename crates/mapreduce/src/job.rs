@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::coordinator::AttemptId;
 use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::split::Split;
-use crate::keys::write::Target;
+use crate::keys::target::Target;
 use crate::objects::output::Objects;
 use crate::shuffle::partition::Partitioner;
 use crate::table::plan::TableJob;
@@ -60,12 +60,6 @@ pub(crate) struct Origin {
     pub(crate) scripts: BTreeMap<String, u32>,
 }
 
-impl Origin {
-    fn is_unknown(&self) -> bool {
-        self.inputs.is_empty()
-    }
-}
-
 /// The immutable description of a job, which is the first record of its journal. Its MAC is verified by
 /// serializing it again. So a new field must be omitted when empty, or jobs of older versions would fail that
 /// check.
@@ -106,7 +100,7 @@ pub(crate) struct Job {
     pub(crate) objects: Option<Objects>,
     #[serde(default, skip_serializing_if = "Dialect::is_default")]
     pub(crate) dialect: Dialect,
-    #[serde(default, skip_serializing_if = "Origin::is_unknown")]
+    #[serde(default)]
     pub(crate) origin: Origin,
     /// The plan for `group` or `join`, in a job on tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -21,9 +21,7 @@ use crate::input::split::Split;
 use crate::job::Job;
 
 /// The protocol version, which must be the same on both sides.
-pub(crate) const VERSION: u32 = 4;
-/// The version of the rules for parsing tables. Version 1 adds dates, null markers and `--skip-totals`.
-pub(crate) const TABLE_RULES: u32 = 1;
+pub(crate) const VERSION: u32 = 5;
 /// The size limit of a frame. Even a job of a hundred thousand maps stays below it.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
@@ -32,8 +30,6 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 pub(crate) enum ToCoordinator {
     Hello {
         version: u32,
-        /// The worker's revision of the rules for reading tables, [`TABLE_RULES`].
-        table_rules: u32,
         pid: u32,
         /// The address that serves the worker's map outputs; empty if all workers can read them directly.
         place: String,

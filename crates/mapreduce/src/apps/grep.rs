@@ -19,6 +19,13 @@ pub(super) fn matches(setup: &Setup) -> Result<Matches> {
     })
 }
 
+/// Returns false if the pattern is ASCII without classes and escapes, so that only ASCII can match it. Such a
+/// pattern finds the same lines in a log with stray bytes, and in Latin-1 and its relatives.
+pub(super) fn needs_text(setup: &Setup) -> bool {
+    let is_plain = |pattern: &str| pattern.is_ascii() && !pattern.contains(['.', '[', '\\']);
+    !setup.param("pattern").is_ok_and(is_plain)
+}
+
 impl Map for Matches {
     fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()> {
         use std::fmt::Write as _;

@@ -29,9 +29,14 @@ fn of_text() -> Vec<App> {
     let sort = "all lines in the order of their bytes";
     let distinct = "each line once, in order";
     vec![
-        App::new("wc", wc, text::words, aggregate::sum).combine(aggregate::sum),
-        App::new("indexer", indexer, text::index, text::files).combine(text::distinct_files),
+        App::new("wc", wc, text::words, aggregate::sum)
+            .needing_text(|_| true)
+            .combine(aggregate::sum),
+        App::new("indexer", indexer, text::index, text::files)
+            .needing_text(|_| true)
+            .combine(text::distinct_files),
         App::new("grep", grep, grep::matches, grep::all)
+            .needing_text(grep::needs_text)
             .param("pattern", pattern)
             .in_order(),
         App::new("sort", sort, sort::keys, sort::repeated).in_order(),

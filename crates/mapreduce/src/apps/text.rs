@@ -1,7 +1,7 @@
 //! Apps on words: word count and inverted index.
 //!
 //! A word is a maximal run of letters: ASCII by a table, everything else by Unicode's `Alphabetic`. A
-//! combining mark belongs to the word before it. Invalid UTF-8 separates words.
+//! combining mark belongs to the word before it. With `--encoding bytes`, invalid UTF-8 separates words.
 
 use std::collections::BTreeSet;
 

@@ -16,12 +16,14 @@ use crate::error::{Error, Result, warn};
 use crate::host::connections::Door;
 use crate::host::driver;
 use crate::host::progress::Progress;
+use crate::host::results::remove_folder;
 use crate::host::resume::{self, Given};
 use crate::host::shared::{self, Site};
 use crate::host::workers::Recipe;
 use crate::host::{self, Report, Request};
 use crate::input::format::{Dialect, Format};
 use crate::job::Program;
+use crate::keys::target::Conflicts;
 use crate::keys::url::is_url;
 use crate::store::{TIMEOUT, lease};
 use crate::table::query::Query;
@@ -77,6 +79,8 @@ pub(crate) struct Options {
     /// kv://HOST:PORT/?prefix=PREFIX
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
+    #[command(flatten)]
+    conflicts: Conflicts,
     /// Number of partitions and output files [default: the number of workers; 1 for group and join
     /// on small inputs]
     #[arg(long, value_name = "N")]
@@ -86,7 +90,8 @@ pub(crate) struct Options {
     /// tasks
     #[arg(long, value_name = "N")]
     workers: Option<u32>,
-    /// Record format of the input: lines, whole (one record per file), kv (KEY TAB VALUE), json (JSON Lines)
+    /// Record format of the input: lines, whole (one record per file), kv (KEY TAB VALUE), json (JSON Lines,
+    /// or one array of objects)
     #[arg(long)]
     format: Option<Format>,
     #[command(flatten)]
@@ -142,6 +147,15 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
     let output = options.output.clone();
     let progress = Progress::new(options.json || options.quiet);
     let (json, quiet, skip_bad) = (options.json, options.quiet, options.skip_bad);
+    let conflicts = options.conflicts;
+    // A job that may replace the keys of an earlier run also replaces that run's local directory.
+    if keys.is_some()
+        && conflicts.existing_keys.is_some()
+        && !options.resume
+        && host::finished(&output)?.is_some()
+    {
+        remove_folder(&output)?;
+    }
     let resumed = options.resume.then(|| given(&options));
     let (mut request, site) = request(options, workers)?;
     if let Some(request) = &mut request {
@@ -164,6 +178,9 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
         resume::check(&given, &begun.job)?;
         // A resume may raise `--skip-bad`: a higher limit would not have changed the finished map tasks.
         begun.job.bad_records_max = begun.job.bad_records_max.max(skip_bad);
+        if let Some(target) = &mut begun.job.keys {
+            target.conflicts.keep_last |= conflicts.keep_last;
+        }
         begun
     } else {
         host::begin(&request.ok_or_else(nothing_to_run)?, apps)?
@@ -282,6 +299,7 @@ fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptio
         inputs: options.input,
         output: options.output,
         keys: None,
+        conflicts: options.conflicts,
         format: options.format,
         dialect: options.dialect,
         reducers: options.reducers,

@@ -222,6 +222,7 @@ impl Coordinator {
             Event::Recorded(seq) => self.recorded(seq, effects),
             Event::Published(reduce) => self.published(reduce, effects),
             Event::OutputLost { reduce, error } => self.output_lost(reduce, &error, effects),
+            Event::OutputRefused(reason) => self.fail(reason, effects),
             Event::Sealed => self.end(Outcome::Succeeded, effects),
             Event::Deposed => self.deposed(effects),
             Event::Kill => self.fail("killed".to_owned(), effects),

@@ -141,6 +141,8 @@ pub enum Event {
         reduce: u32,
         error: String,
     },
+    /// The outputs cannot be published for this reason, which another attempt would not change.
+    OutputRefused(String),
     /// `_SUCCESS` is written.
     Sealed,
     /// A journal record was refused, because another coordinator has taken over and written at its position.

@@ -56,9 +56,8 @@ pub(crate) struct Door {
     pub(crate) tls: &'static Tls,
 }
 
-/// Starts listening, and returns the address with the bound port. Workers whose version of the rules for
-/// reading tables ([`wire::TABLE_RULES`]) is below `table_rules_min` are refused.
-pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Received>) -> Result<String> {
+/// Starts listening, and returns the address with the bound port.
+pub(crate) fn listen(door: &Door, to: Sender<Received>) -> Result<String> {
     let (listener, address) = bind(&door.listen, door.tls)?;
     let door = door.clone();
     std::thread::spawn(move || {
@@ -71,7 +70,7 @@ pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Received>) ->
             };
             next += 1;
             let (worker, door, to) = (WorkerId(next), door.clone(), to.clone());
-            std::thread::spawn(move || serve(stream, worker, &door, table_rules_min, &to));
+            std::thread::spawn(move || serve(stream, worker, &door, &to));
         }
     });
     Ok(address)
@@ -126,13 +125,7 @@ pub(crate) fn publish(layout: &Layout, contact: &Contact) -> Result<()> {
     sync_directory(&layout.job())
 }
 
-fn serve(
-    stream: TcpStream,
-    worker: WorkerId,
-    door: &Door,
-    table_rules_min: u32,
-    to: &Sender<Received>,
-) {
+fn serve(stream: TcpStream, worker: WorkerId, door: &Door, to: &Sender<Received>) {
     let prepare = || -> std::io::Result<(Stream, Stream)> {
         stream.set_nodelay(true)?;
         wire::watch(&stream)?;
@@ -148,14 +141,13 @@ fn serve(
     let mut reader = BufReader::new(reading);
     let Ok(Some(ToCoordinator::Hello {
         version,
-        table_rules,
         pid,
         place,
     })) = wire::receive(&mut reader)
     else {
         return;
     };
-    if version != wire::VERSION || table_rules < table_rules_min {
+    if version != wire::VERSION {
         let reason = "the worker is of another version than the coordinator".to_owned();
         static TOLD: std::sync::Once = std::sync::Once::new();
         TOLD.call_once(|| warn("a worker of another version gets no task: upgrade it"));

@@ -77,9 +77,7 @@ pub(crate) fn run(
     progress: Progress,
 ) -> Result<Option<Report>> {
     let (to, heard) = channel();
-    let (table, splits) = (begun.job.table.as_ref(), &begun.job.splits);
-    let table_rules_min = table.map_or(0, |table| table.rules_min(splits));
-    let address = listen(door, table_rules_min, to.clone())?;
+    let address = listen(door, to.clone())?;
     let Begun {
         layout,
         mut job,
@@ -103,9 +101,14 @@ pub(crate) fn run(
     let (planted, mut effects) = (Planted::default(), Vec::new());
     let coordinator = Coordinator::new(maps, reduces, rules(&job), planted, &records, &mut effects);
     let exporter = job.keys.clone().map(|target| {
-        Exporter::start(target, coordinator.epoch(), move |reduce, result| {
-            let _ = to.send(Received::Written { reduce, result });
-        })
+        Exporter::start(
+            target,
+            coordinator.epoch(),
+            reduces,
+            move |reduce, result| {
+                let _ = to.send(Received::Written { reduce, result });
+            },
+        )
     });
     let mut driver = Driver {
         results,
@@ -239,6 +242,7 @@ impl Driver {
             }
             Received::Written { reduce, result } => self.events.push(match result {
                 Ok(()) => Event::Published(reduce),
+                Err(Error::Lasting(reason)) => Event::OutputRefused(reason),
                 Err(error) => Event::OutputLost {
                     reduce,
                     error: error.to_string(),

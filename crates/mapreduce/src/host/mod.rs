@@ -5,6 +5,7 @@
 
 pub(crate) mod connections;
 pub(crate) mod driver;
+mod first_rows;
 mod headers;
 pub(crate) mod journal;
 pub(crate) mod ledger;
@@ -29,6 +30,7 @@ use crate::error::{Error, Result};
 use crate::input::format::{Dialect, Format};
 use crate::input::split::Plan;
 use crate::job::{Job, Layout, Program};
+use crate::keys::target::Conflicts;
 use crate::objects;
 use crate::objects::output::Objects;
 use crate::store::JobId;
@@ -46,6 +48,7 @@ pub(crate) struct Request {
     pub(crate) output: PathBuf,
     /// The `kv://` URL, if the results are written as keys.
     pub(crate) keys: Option<String>,
+    pub(crate) conflicts: Conflicts,
     pub(crate) format: Option<Format>,
     pub(crate) dialect: Dialect,
     pub(crate) reducers: Option<u32>,

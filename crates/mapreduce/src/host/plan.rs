@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 
 use crate::app::App;
 use crate::counters::Counters;
-use crate::error::{Error, Result, warn};
-use crate::function::{Emit, Setup, Sink, split_pair};
-use crate::host::{Request, headers};
+use crate::error::{Error, Result};
+use crate::function::{Emit, Setup, Sink};
+use crate::host::{Request, first_rows, headers};
 use crate::input::format::{Format, column_index};
 use crate::input::read::records;
 use crate::input::split::{self, Chunk, Packing, Split};
-use crate::input::{list, name, table};
+use crate::input::{list, name};
 use crate::job::{Job, Origin, Program};
+use crate::keys::moment::Moments;
+use crate::keys::target::Target;
 use crate::keys::url::is_url;
-use crate::keys::view;
-use crate::keys::write::Target;
 use crate::sequential;
 use crate::shuffle::partition::{Partitioner, bounds_of};
 use crate::streaming::scripts;
@@ -25,9 +25,6 @@ const SAMPLES: u64 = 200;
 const SAMPLE_BYTES: u64 = 16 << 10;
 /// The number of map tasks per worker if the input is keys. With several each, the load evens out.
 pub(crate) const TASKS_PER_WORKER: u32 = 4;
-/// How many input files the `count` app inspects to see whether they are tables, and how many rows of each.
-const TABLES_CHECKED: usize = 100;
-const ROWS_CHECKED: usize = 20;
 /// The least memory per worker; less has no room for the buffers.
 pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 
@@ -37,10 +34,10 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     request.query.check(operation)?;
     let mut job = without_input(request, app)?;
     check_dialect(request, app, &job)?;
-    match operation {
-        Some(operation) => crate::table::plan::plan(operation, request, &mut job)?,
-        None => plan_records(request, app, &mut job)?,
-    }
+    Moments::during(|moments| match operation {
+        Some(operation) => crate::table::plan::plan(operation, request, &mut job, moments),
+        None => plan_records(request, app, &mut job, moments),
+    })?;
     Ok(job)
 }
 
@@ -80,11 +77,7 @@ fn without_input(request: &Request, app: Option<&App>) -> Result<Job> {
         attempts_max: request.attempts_max,
         backups: request.backups,
         output: PathBuf::new(),
-        keys: request
-            .keys
-            .as_deref()
-            .map(|url| Target::new(url, has_rows))
-            .transpose()?,
+        keys: Target::new(request.keys.as_deref(), request.conflicts, has_rows)?,
         objects: None,
         dialect: request
             .dialect
@@ -104,7 +97,12 @@ fn without_input(request: &Request, app: Option<&App>) -> Result<Job> {
 }
 
 /// Adds the input splits and the partitions to a job that is not `group` or `join`.
-fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<()> {
+fn plan_records(
+    request: &Request,
+    app: Option<&App>,
+    job: &mut Job,
+    moments: &mut Moments,
+) -> Result<()> {
     let reducers = job.partitioner.count();
     if let Some(app) = app {
         check_params(app, job)?;
@@ -112,7 +110,7 @@ fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<(
     // If the input is keys, planning the splits pins snapshots in the cluster. So validate the job first.
     job.splits = match &request.inputs[..] {
         [input] if reads_keys(request) => {
-            view::take(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
+            moments.splits(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
         }
         _ if reads_keys(request) => {
             return Err(Error::new(
@@ -121,7 +119,12 @@ fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<(
         }
         _ => splits_of_files(request, job)?,
     };
-    maybe_check_tables(request, app, job)?;
+    if let Some(app) = app
+        && job.format == Format::Kv
+        && !reads_keys(request)
+    {
+        first_rows::check(request, app, job)?;
+    }
     headers::compare(job, !is_count(app))?;
     if matches!(job.program, Program::Streaming { reduce: None, .. }) {
         job.partitioner = Partitioner::PerMap(job.splits.len() as u32);
@@ -184,7 +187,10 @@ pub(crate) fn files(inputs: &[PathBuf], output: &Path) -> Result<Vec<PathBuf>> {
 /// Refuses `--separator`, `--header` and `--encoding` where they would have no effect or lose a column.
 fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> {
     let dialect = &request.dialect;
-    if request.inputs.iter().all(|input| is_url(input)) && !dialect.is_default() {
+    let is_for_files = dialect.separator.is_some()
+        || dialect.header.is_some()
+        || dialect.named_encoding().is_some();
+    if is_for_files && request.inputs.iter().all(|input| is_url(input)) {
         return Err(Error::new(
             "--separator, --header and --encoding are for files, not for keys",
         ));
@@ -214,78 +220,8 @@ fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> 
     columns.try_for_each(|number| column_index(number).map(drop))
 }
 
-fn is_count(app: Option<&App>) -> bool {
+pub(super) fn is_count(app: Option<&App>) -> bool {
     app.is_some_and(|app| app.built_in && app.name == "count")
-}
-
-fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result<()> {
-    if is_count(app) && job.format == Format::Kv && !reads_keys(request) {
-        let fronts = job
-            .splits
-            .iter()
-            .flat_map(|split| &split.0)
-            .filter(|chunk| chunk.start == 0);
-        fronts
-            .take(TABLES_CHECKED)
-            .try_for_each(|chunk| check_table(chunk, request, job))?;
-    }
-    Ok(())
-}
-
-/// Checks whether the input looks like a table for which `--separator` or `--header` is missing. Other apps
-/// would fail at its first row, but `count` would accept every line and give a wrong result.
-fn check_table(chunk: &Chunk, request: &Request, job: &Job) -> Result<()> {
-    let (mut lines, mut values, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
-    // Ignore read errors here: the map task will run into them again and report them.
-    let _ = records(
-        &Split(vec![place(chunk, 0)]),
-        &mut job.cutter(),
-        MEMORY_BYTES_MIN as usize,
-        &mut |place, record| {
-            values.push(record?.value.to_vec());
-            lines.push(place.text.to_vec());
-            numbers.extend(place.line);
-            if lines.len() < ROWS_CHECKED {
-                Ok(())
-            } else {
-                Err(Error::Abandoned)
-            }
-        },
-    );
-    let name = chunk.name();
-    let file = name.rsplit('/').next().unwrap_or_default();
-    let is_csv = file
-        .split('.')
-        .skip(1)
-        .any(|ending| ending.eq_ignore_ascii_case("csv"));
-    if request.format.is_none()
-        && job.dialect.separator.is_none()
-        && let Some(separator) = table::suspected_separator(&lines, is_csv)
-    {
-        let doubt = format!(
-            "{name} has no tabs and looks like a table: say --separator {separator:?}, or --format kv to \
-             count whole lines"
-        );
-        if is_csv {
-            return Err(Error::new(doubt));
-        }
-        warn(&doubt);
-    }
-    let is_quoted = |line: &Vec<u8>| matches!(split_pair(line), ([b'"', .., b'"'], [_, ..]));
-    if request.format.is_none() && job.dialect.separator.is_none() && lines.iter().any(is_quoted) {
-        warn(&format!(
-            "{name} has keys in quotes: --separator tab removes them, --format kv keeps them"
-        ));
-    }
-    if let Some(line) = numbers[..table::suspected_titles(&values)].last() {
-        let doubt = format!("{name}, line {line} looks like titles: say --header {line}");
-        match job.dialect.header {
-            None => return Err(Error::new(format!("{doubt}, or --header 0 to count them"))),
-            Some(0) => {}
-            Some(_) => warn(&doubt),
-        }
-    }
-    Ok(())
 }
 
 /// Constructs each function once, so that a missing parameter or a bad pattern is reported before the run.
@@ -374,7 +310,7 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
 }
 
 /// Returns a short sample of a chunk, from `offset` on. A compressed file is sampled from its start.
-fn place(chunk: &Chunk, offset: u64) -> Chunk {
+pub(super) fn place(chunk: &Chunk, offset: u64) -> Chunk {
     if chunk.packing != Packing::Plain {
         return chunk.clone();
     }

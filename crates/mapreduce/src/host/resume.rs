@@ -125,13 +125,9 @@ fn text(value: impl Serialize) -> String {
 pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     let recorded = Given::of(job);
     let (flags, mut differences) = (recorded.flags(), Vec::new());
-    // A job recorded by an older version may lack its `--input`. Its key pattern and `--reducers` are then
-    // unknown too, so do not compare them.
-    let is_known =
-        |flag: &str| !recorded.inputs.is_empty() || !matches!(flag, "the keys" | "--reducers");
     for (flag, now) in given.flags() {
         let before = flags.get(flag).map_or("not given", String::as_str);
-        if before != now && is_known(flag) {
+        if before != now {
             differences.push(format!("{flag}: it was {before} and is {now} now"));
         }
     }
@@ -156,9 +152,6 @@ pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
 
 /// Returns checksums of a job's flags, inputs and scripts, so that `--resume` can compare a finished job.
 pub(crate) fn checksums(job: &Job) -> BTreeMap<String, u32> {
-    if job.origin.inputs.is_empty() {
-        return BTreeMap::new();
-    }
     let mut flags = Given::of(job).flags();
     let chunks = job.splits.iter().flat_map(|split| &split.0);
     flags.insert(

@@ -11,7 +11,7 @@ use zip::{CompressionMethod, ZipArchive};
 
 use crate::error::{Error, Result};
 use crate::input::kind::refusal;
-use crate::input::name::is_hidden;
+use crate::input::name::is_data;
 use crate::input::source;
 use crate::input::split::Chunk;
 
@@ -27,7 +27,7 @@ pub(crate) struct Member {
     crc: u32,
 }
 
-/// Returns a chunk of input for each file in a zip archive that is not hidden.
+/// Returns a chunk of input for each file in a zip archive that is data.
 pub(crate) fn members(archive: &Chunk) -> Result<Vec<Chunk>> {
     let refuse = |why: &str| Error::new(format!("the zip archive {}: {why}", archive.name()));
     let damaged = |error: zip::result::ZipError| refuse(&error.to_string());
@@ -39,8 +39,11 @@ pub(crate) fn members(archive: &Chunk) -> Result<Vec<Chunk>> {
         if OFFICE.contains(&name.as_str()) {
             return Err(refusal(&archive.name(), "an office document"));
         }
-        let hides = |part: &str| is_hidden(part) && !matches!(part, "." | "..");
-        if !file.is_file() || name.split('/').any(hides) {
+        let mut is_wanted = file.is_file();
+        for part in name.split('/').filter(|part| !matches!(*part, "." | "..")) {
+            is_wanted = is_wanted && is_data(&archive.name(), part)?;
+        }
+        if !is_wanted {
             continue;
         }
         let deflated = file.compression() == CompressionMethod::DEFLATE;

@@ -1,11 +1,15 @@
 //! The cells of one row, whichever format the row came from.
 
+use crate::table::output::needs_apostrophe;
+
 /// How a cell was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CellKind {
     /// A cell of CSV without quotes. The spaces around it are not part of its text.
     Unquoted,
-    /// A cell whose text is used unchanged: a quoted CSV cell, or a field of a Redis hash.
+    /// A cell of CSV in quotes.
+    Quoted,
+    /// A cell whose text is used unchanged, such as a field of a Redis hash.
     Exact,
     JsonString,
     /// A number, boolean, array or object, as JSON.
@@ -54,9 +58,7 @@ impl<'a> Cells<'a> {
             return Cell::exact(&[]);
         };
         let text = match &self.bytes[start..end] {
-            text @ ([..=b' ', ..] | [.., ..=b' ']) if kind == CellKind::Unquoted => {
-                text.trim_ascii()
-            }
+            text @ ([..=b'\'', ..] | [.., ..=b' ']) => text_of(text, kind),
             text => text,
         };
         Cell { text, kind }
@@ -75,4 +77,18 @@ impl<'a> Cells<'a> {
     pub(crate) fn is_blank(self) -> bool {
         self.texts().all(<[u8]>::is_empty)
     }
+}
+
+/// Strips from a cell of CSV what is not its text: spaces outside quotes, and the apostrophe with which a job
+/// keeps spreadsheets from running the cell as a formula.
+#[inline]
+fn text_of(written: &[u8], kind: CellKind) -> &[u8] {
+    let text = match kind {
+        CellKind::Unquoted => written.trim_ascii(),
+        CellKind::Quoted => written,
+        _ => return written,
+    };
+    text.strip_prefix(b"'")
+        .filter(|rest| needs_apostrophe(rest))
+        .unwrap_or(text)
 }

@@ -33,7 +33,7 @@ pub(crate) struct Parser {
 }
 
 /// Returns true if a cell's leading quote may be literal text: tables with this separator are rarely quoted.
-pub(crate) fn allows_bare_quotes(separator: u8) -> bool {
+fn allows_bare_quotes(separator: u8) -> bool {
     matches!(separator, b'\t' | b'|')
 }
 
@@ -102,7 +102,7 @@ impl Parser {
                     self.spans.push(Span {
                         start: start + 1,
                         end: end - 1,
-                        kind: CellKind::Exact,
+                        kind: CellKind::Quoted,
                     });
                 }
                 (start, quotes) = (end + 1, 0);
@@ -126,7 +126,7 @@ impl Parser {
             let (rest, start) = (&bytes[at..], self.copy.len());
             let kind = if rest.starts_with(b"\"") && !self.has_literal_quotes(rest) {
                 at += self.unquote(rest, is_end)?;
-                CellKind::Exact
+                CellKind::Quoted
             } else {
                 let len = memchr::memchr2(self.separator, b'\n', rest).unwrap_or(rest.len());
                 self.copy.extend_from_slice(&rest[..len]);

@@ -8,6 +8,7 @@ use encoding_rs::{Decoder, DecoderResult};
 use flate2::bufread::GzDecoder;
 use lz4_flex::frame::FrameDecoder;
 
+use crate::error::{Error, Result};
 use crate::input::format::Dialect;
 use crate::input::kind::{HEAD_BYTES, Kind, ends_lines_with_return, refusal};
 
@@ -27,7 +28,7 @@ pub(crate) fn content(
 ) -> io::Result<Box<dyn Read>> {
     let refuse = |what| Err(io::Error::other(refusal(name, what)));
     for _ in 0..=LAYERS_MAX {
-        let (kind, stream) = peek(bytes, Kind::of)?;
+        let (kind, stream) = peek(bytes, |head| Kind::of(head, dialect))?;
         bytes = match kind {
             Kind::Gzip => Box::new(Frames(Some(GzDecoder::new(stream)))),
             Kind::Bzip2 => Box::new(Frames(Some(bzip2::bufread::BzDecoder::new(stream)))),
@@ -41,15 +42,17 @@ pub(crate) fn content(
             _ if dialect.is_bytes() => return Ok(Box::new(stream)),
             Kind::Zip => return refuse("a zip archive inside a packed file"),
             Kind::Foreign(what) => return refuse(what),
-            Kind::Utf16(encoding) => return text(stream, Some(encoding)),
-            Kind::Text => return text(stream, dialect.foreign_encoding()),
+            Kind::Text(encoding) => return text(stream, encoding),
         };
     }
     refuse("packed in too many layers")
 }
 
 /// Passes the first bytes to `judge`. Returns its verdict, and a stream of all bytes.
-fn peek<T>(mut bytes: Box<dyn Read>, judge: fn(&[u8]) -> T) -> io::Result<(T, Stream)> {
+pub(super) fn peek<T>(
+    mut bytes: Box<dyn Read>,
+    judge: impl Fn(&[u8]) -> T,
+) -> io::Result<(T, Stream)> {
     let mut head = Vec::with_capacity(HEAD_BYTES);
     bytes
         .by_ref()
@@ -58,6 +61,16 @@ fn peek<T>(mut bytes: Box<dyn Read>, judge: fn(&[u8]) -> T) -> io::Result<(T, St
     let verdict = judge(&head);
     let all: Box<dyn Read> = Box::new(Cursor::new(head).chain(bytes));
     Ok((verdict, BufReader::with_capacity(BUFFER_BYTES, all)))
+}
+
+/// Returns `bytes` as text. They are a bad record unless they are UTF-8.
+pub(crate) fn utf8(bytes: &[u8]) -> Result<&str> {
+    str::from_utf8(bytes).map_err(|_| {
+        Error::bad_record(
+            "the text is not UTF-8: convert it, or name the encoding of all input files, such as --encoding \
+             windows-1252",
+        )
+    })
 }
 
 fn text(
@@ -186,7 +199,7 @@ impl Read for Recoded {
             if matches!(result, DecoderResult::Malformed(..)) {
                 let (name, offset) = (decoder.encoding().name(), self.offset);
                 return Err(io::Error::other(format!(
-                    "no character of {name} before byte {offset}"
+                    "no character of {name} before byte {offset}: see --encoding"
                 )));
             }
             text.truncate(written);

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::Encoding;
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::error::{Error, Result};
 use crate::function::split_pair;
 use crate::input::cells::Cells;
-use crate::input::json;
+use crate::input::{decode, json};
 
 /// The format of all input files of a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -23,8 +23,8 @@ pub enum Format {
     Whole,
     /// Each line is key TAB value; without a tab the value is empty.
     Kv,
-    /// Each line is a JSON document. The parameters `key` and `value` name the fields (`a.b` in nested
-    /// objects) that become key and value; without them the line is the value.
+    /// Each line, or each object of one array, is a JSON document. The parameters `key` and `value` name the
+    /// fields (`a.b` in nested objects) that become key and value; without them the document is the value.
     Json,
     /// Rows with named columns, in any syntax. Only the apps `group` and `join` have this format.
     Table,
@@ -92,10 +92,8 @@ impl Dialect {
         self.encoding.as_deref() == Some(BYTES)
     }
 
-    /// Returns the encoding, if it is not UTF-8.
-    pub(crate) fn foreign_encoding(&self) -> Option<&'static Encoding> {
+    pub(crate) fn named_encoding(&self) -> Option<&'static Encoding> {
         Encoding::for_label(self.encoding.as_ref()?.as_bytes())
-            .filter(|encoding| *encoding != UTF_8)
     }
 }
 
@@ -125,6 +123,8 @@ fn parse_encoding(text: &str) -> Result<String, &'static str> {
 pub(crate) struct Cutter {
     pub(crate) format: Format,
     pub(crate) dialect: Dialect,
+    /// True if a record that is not UTF-8 is a bad record, since the map would misread it.
+    pub(crate) needs_text: bool,
     /// The JSON field or the column number of the key; likewise for `value`.
     key: Option<String>,
     value: Option<String>,
@@ -137,6 +137,7 @@ impl Cutter {
         Self {
             format,
             dialect,
+            needs_text: false,
             key: params.get("key").cloned(),
             value: params.get("value").cloned(),
             key_text: Vec::new(),
@@ -165,6 +166,14 @@ impl Cutter {
         }
     }
 
+    /// Fails if the map needs text, and `value` is not UTF-8.
+    pub(crate) fn check_text(&self, value: &[u8]) -> Result<()> {
+        if self.needs_text {
+            decode::utf8(value)?;
+        }
+        Ok(())
+    }
+
     /// Returns the key and the value of a line, or of a whole file.
     #[inline]
     pub(crate) fn cut<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
@@ -182,10 +191,11 @@ impl Cutter {
 
     fn cut_document<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
         if !self.names_fields() {
-            json::parse::<serde::de::IgnoredAny>(line)?;
+            json::check(line)?;
             return Ok((&[], line));
         }
-        let document = json::parse(line)?;
+        let mut standard = Vec::new();
+        let document = json::document(line, &mut standard)?;
         if let Some(path) = &self.key {
             self.key_text = json::field(&document, path)?;
         }
@@ -222,6 +232,7 @@ impl Cutter {
             self.value_text.push(b'\t');
         }
         self.value_text.pop();
+        self.check_text(&self.value_text)?;
         Ok((&self.key_text, &self.value_text))
     }
 }

@@ -3,18 +3,22 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::LazyLock;
 
-use serde::de::{MapAccess, Visitor};
+use regex::bytes::{Captures, Regex};
+use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
+use crate::input::decode;
 use crate::number::Number;
 
 /// A field that is nested more deeply is a bad record, since each level takes stack space.
 const DEPTH_MAX: usize = 128;
 
-pub(crate) type Object<'a> = BTreeMap<String, &'a RawValue>;
+/// The fields of an object, in their order.
+pub(crate) type Object<'a> = Vec<(Cow<'a, str>, &'a RawValue)>;
 
 pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
     serde_json::from_slice(text).map_err(|error| {
@@ -23,12 +27,41 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
         } else {
             "document"
         };
-        Error::bad_record(format!("not a JSON {wanted} in one line: {error}"))
+        let syntax = || Error::bad_record(format!("not a JSON {wanted} in one line: {error}"));
+        decode::utf8(text).err().unwrap_or_else(syntax)
     })
 }
 
-pub(crate) fn entries(text: &[u8]) -> Result<Vec<(Cow<'_, str>, &RawValue)>> {
+pub(crate) fn entries(text: &[u8]) -> Result<Object<'_>> {
     parse::<Entries<'_>>(text).map(|entries| entries.0)
+}
+
+/// Returns the fields of an input document. If it is not standard JSON, they may point into `standard`.
+pub(crate) fn document<'a>(text: &'a [u8], standard: &'a mut Vec<u8>) -> Result<Object<'a>> {
+    entries(text).or_else(|_| {
+        *standard = standardize(text);
+        entries(standard)
+    })
+}
+
+/// Checks the syntax of an input document.
+pub(crate) fn check(text: &[u8]) -> Result<()> {
+    parse::<IgnoredAny>(text)
+        .or_else(|_| parse(&standardize(text)))
+        .map(drop)
+}
+
+/// Replaces the numbers that Python writes though JSON lacks them: `NaN` by `null`, infinities by strings.
+fn standardize(text: &[u8]) -> Vec<u8> {
+    static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#"(?s-u)"(?:[^"\\]|\\.)*"|NaN|-?Infinity"#).expect("a valid pattern")
+    });
+    let replace = |token: &Captures<'_>| match &token[0] {
+        b"NaN" => b"null".to_vec(),
+        string @ [b'"', ..] => string.to_vec(),
+        infinity => [b"\"", infinity, b"\""].concat(),
+    };
+    TOKENS.replace_all(text, replace).into_owned()
 }
 
 /// Returns a string without its quotes; any other value as it was written.
@@ -43,7 +76,7 @@ pub(crate) fn content(value: &RawValue) -> Result<Cow<'_, str>> {
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-struct Entries<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+struct Entries<'a>(Object<'a>);
 
 impl<'a> Deserialize<'a> for Entries<'a> {
     fn deserialize<D: Deserializer<'a>>(from: D) -> Result<Self, D::Error> {
@@ -66,17 +99,49 @@ impl<'a> Visitor<'a> for Entries<'a> {
     }
 }
 
+/// Returns the field that `find` finds by the name `path`. If there is none, any dot in `path` may end the
+/// name of an object in which the rest is found: `a.b.c` is also `c` in `a.b`, and `b.c` in `a`.
+///
+/// # Errors
+/// If that leads to different values, or into an array.
+pub(crate) fn find_nested<'a>(
+    object: &Object<'a>,
+    path: &str,
+    find: &impl Fn(&Object<'a>, &str) -> Option<&'a RawValue>,
+) -> Result<Option<&'a RawValue>> {
+    if let Some(value) = find(object, path) {
+        return Ok(Some(value));
+    }
+    let mut found: Option<&RawValue> = None;
+    for (dot, _) in path.match_indices('.') {
+        let (outer, inner) = (&path[..dot], &path[dot + 1..]);
+        let value = match find(object, outer).map(|value| value.get().as_bytes()) {
+            Some(text @ [b'{', ..]) => find_nested(&entries(text)?, inner, find)?,
+            Some([b'[', items @ ..]) if items.trim_ascii().starts_with(b"{") => {
+                return Err(Error::bad_record(format!(
+                    "{outer:?} is an array, so {path:?} names no single field"
+                )));
+            }
+            _ => None,
+        };
+        if found
+            .zip(value)
+            .is_some_and(|(one, other)| one.get() != other.get())
+        {
+            return Err(Error::bad_record(format!(
+                "{path:?} names two different fields"
+            )));
+        }
+        found = found.or(value);
+    }
+    Ok(found)
+}
+
 /// Returns the content of the field `a.b`: a string without its quotes, anything else as compact JSON.
-pub(crate) fn field(document: &Object<'_>, path: &str) -> Result<Vec<u8>> {
-    let mut names = path.split('.');
-    let first = names.next().and_then(|name| document.get(name).copied());
-    let found = first.and_then(|first| {
-        names.try_fold(first, |value, name| {
-            parse::<Object<'_>>(value.get().as_bytes())
-                .ok()?
-                .remove(name)
-        })
-    });
+pub(crate) fn field<'a>(document: &Object<'a>, path: &str) -> Result<Vec<u8>> {
+    let find =
+        |object: &Object<'a>, name: &str| Some(object.iter().rfind(|(own, _)| own == name)?.1);
+    let found = find_nested(document, path, &find)?;
     let found = found.ok_or_else(|| Error::bad_record(format!("no field {path:?}")))?;
     let text = if found.get().starts_with('"') {
         // Replace tabs and line ends: in the output they separate the key from the value, and the records.
@@ -100,7 +165,7 @@ pub(crate) fn compact(value: &RawValue, depth: usize) -> Result<String> {
             Ok(format!("[{}]", parts.join(",")))
         }
         Some(b'{') => {
-            for (name, item) in parse::<Object<'_>>(text)? {
+            for (name, item) in parse::<BTreeMap<String, &RawValue>>(text)? {
                 parts.push(format!(
                     "{}:{}",
                     serde_json::Value::from(name),

@@ -1,8 +1,9 @@
 //! Detects a file's format from its first bytes. Its name does not matter.
 
-use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
 
 use crate::error::Error;
+use crate::input::format::Dialect;
 
 /// The bytes at the start of a file that are inspected.
 pub(crate) const HEAD_BYTES: usize = 8 << 10;
@@ -34,7 +35,7 @@ const FOREIGN: &[(usize, &[u8], &str)] = &[
     (0, b"\0\0\xfe\xff", "UTF-32 text"),
 ];
 
-/// A file's compression or encoding, as detected from its first bytes.
+/// A file's compression or format, as detected from its first bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Gzip,
@@ -43,15 +44,14 @@ pub(crate) enum Kind {
     Xz,
     Lz4,
     Zip,
-    Utf16(&'static Encoding),
-    /// Text in UTF-8 or in any other encoding that keeps ASCII as it is.
-    Text,
+    /// Text, with its encoding unless that is UTF-8.
+    Text(Option<&'static Encoding>),
     /// A format that a job cannot read as text, with its name.
     Foreign(&'static str),
 }
 
 impl Kind {
-    pub(crate) fn of(head: &[u8]) -> Self {
+    pub(crate) fn of(head: &[u8], dialect: &Dialect) -> Self {
         match head {
             [0x1f, 0x8b, ..] => Self::Gzip,
             // The magic number of a normal zstd frame, or of a skippable one.
@@ -65,16 +65,16 @@ impl Kind {
             [b'%', b'P', b'D', b'F', b'-', b'1'..=b'2', b'.', ..] => {
                 Self::Foreign("a PDF document")
             }
-            _ => Self::of_unpacked(head),
+            _ => Self::of_unpacked(head, dialect),
         }
     }
 
-    fn of_unpacked(head: &[u8]) -> Self {
+    fn of_unpacked(head: &[u8], dialect: &Dialect) -> Self {
         let controls = head
             .iter()
             .filter(|byte| matches!(byte, 2..=6 | 14..=26))
             .count();
-        let has_zero = head.contains(&0);
+        let zeros = memchr::memchr_iter(0, head).count();
         // One control character is allowed if it is Ctrl-Z, which ends DOS text files.
         let has_controls = controls > usize::from(head.contains(&0x1a));
         let is_utf8 = !std::str::from_utf8(head).is_err_and(|error| error.error_len().is_some());
@@ -82,37 +82,22 @@ impl Kind {
         let signed = FOREIGN.iter().find(|(at, signature, _)| {
             head.get(*at..)
                 .is_some_and(|rest| rest.starts_with(signature))
-                && (has_zero
+                && (zeros > 0
                     || (has_controls && !is_utf8)
                     || !signature.iter().all(u8::is_ascii_graphic))
         });
+        let encoding = Encoding::for_bom(head)
+            .map(|(marked, _)| marked)
+            .or(dialect.named_encoding());
         if let Some((.., name)) = signed {
             Self::Foreign(name)
-        } else if let Some(encoding) = utf16(head) {
-            Self::Utf16(encoding)
-        } else if has_zero && controls * 32 > head.len() && !head.is_ascii() {
-            Self::Foreign("binary data")
+        } else if encoding.is_none()
+            && (zeros * 4 > head.len() || zeros > 0 && controls * 32 > head.len())
+        {
+            Self::Foreign("binary data (or UTF-16 that needs --encoding utf-16le or utf-16be)")
         } else {
-            Self::Text
+            Self::Text(encoding.filter(|encoding| *encoding != UTF_8))
         }
-    }
-}
-
-/// Detects UTF-16 by its byte order mark, or else by the zero byte in most characters of a Latin text.
-fn utf16(head: &[u8]) -> Option<&'static Encoding> {
-    let zeros = |side: usize| {
-        head.iter()
-            .skip(side)
-            .step_by(2)
-            .filter(|byte| **byte == 0)
-            .count()
-    };
-    let leans = |side: usize| zeros(side) * 4 > head.len() && zeros(1 - side) * 16 < zeros(side);
-    match head {
-        [0xff, 0xfe, ..] => Some(UTF_16LE),
-        [0xfe, 0xff, ..] => Some(UTF_16BE),
-        _ if leans(1) => Some(UTF_16LE),
-        _ => leans(0).then_some(UTF_16BE),
     }
 }
 

@@ -8,12 +8,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result, warn};
-use crate::input::name::{fits, is_hidden, shown};
+use crate::input::name::{fits, is_data, shown};
 use crate::job::Layout;
 use crate::objects;
 
 /// Lists the files that `inputs` name, each once even if it has several names. A folder stands for all files
-/// below it. Folders and wildcards skip the job's own `output`, and hidden names, so that one job's output
+/// below it. Folders and wildcards skip the job's own `output`, and marker files, so that one job's output
 /// can be another's input. Inputs keep their given order; the matches of a pattern or folder are sorted.
 pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<PathBuf>> {
     let mut walk = Walk {
@@ -36,14 +36,8 @@ pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<Pat
             }
         } else if !input.exists() && text.contains(['*', '?', '[']) {
             // An existing file with a star in its name takes precedence over the pattern.
-            let (mut paths, mut hidden) = (Vec::new(), BTreeSet::new());
-            expand(
-                Path::new(""),
-                &input.iter().collect::<Vec<_>>(),
-                &mut paths,
-                &mut hidden,
-            )?;
-            maybe_warn_of_hidden(&text, &hidden);
+            let mut paths = Vec::new();
+            expand(Path::new(""), &input.iter().collect::<Vec<_>>(), &mut paths)?;
             paths.retain(|path| !text.ends_with('/') || path.is_dir());
             paths.sort();
             paths.iter().try_for_each(|path| walk.enter(path, false))?;
@@ -68,21 +62,6 @@ pub(crate) fn unfinished(folder: &str) -> Error {
         "{folder} holds the output of a job that has not succeeded: finish that job, or leave it out of \
          --input"
     ))
-}
-
-fn maybe_warn_of_hidden(pattern: &str, hidden: &BTreeSet<PathBuf>) {
-    let Some(first) = hidden.first() else {
-        return;
-    };
-    let more = match hidden.len() - 1 {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    warn(&format!(
-        "{pattern:?} leaves out {}{more}: to match a name that begins with _ or ., begin the \
-         pattern with that character",
-        shown(first)
-    ));
 }
 
 /// Device and inode.
@@ -148,7 +127,7 @@ impl Walk {
             self.files.push(path.to_owned());
         } else if Some(identity) != self.output {
             refuse_unfinished(path)?;
-            for below in entries(path, |name| !is_hidden(name))? {
+            for below in entries(path, |name| is_data(&shown(path), name))? {
                 self.visit(&below, false)?;
             }
         }
@@ -169,12 +148,12 @@ fn refuse_unfinished(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
+fn entries(folder: &Path, wanted: impl Fn(&str) -> Result<bool>) -> Result<Vec<PathBuf>> {
     let failed = |error| Error::io(format!("list {}", shown(folder)))(error);
     let mut paths = Vec::new();
     for entry in fs::read_dir(folder.join(".")).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if wanted(&name.to_string_lossy()) {
+        if wanted(&name.to_string_lossy())? {
             paths.push(folder.join(name));
         }
     }
@@ -182,21 +161,16 @@ fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>>
     Ok(paths)
 }
 
-/// Finds the paths below `at` that match a glob pattern's components. `hidden` collects those that are left
-/// out only for having a hidden name. The `glob` crate is not used, since it silently skips non-UTF-8 names.
-fn expand(
-    at: &Path,
-    parts: &[&OsStr],
-    found: &mut Vec<PathBuf>,
-    hidden: &mut BTreeSet<PathBuf>,
-) -> Result<()> {
+/// Finds the paths below `at` that match a glob pattern's components. The `glob` crate is not used, since it
+/// silently skips non-UTF-8 names.
+fn expand(at: &Path, parts: &[&OsStr], found: &mut Vec<PathBuf>) -> Result<()> {
     let Some((part, rest)) = parts.split_first() else {
         found.extend(fs::symlink_metadata(at).is_ok().then(|| at.to_owned()));
         return Ok(());
     };
     let text = part.to_string_lossy();
     if !text.contains(['*', '?', '[']) || (!rest.is_empty() && at.join(part).is_dir()) {
-        return expand(&at.join(part), rest, found, hidden);
+        return expand(&at.join(part), rest, found);
     }
     if !at.join(".").is_dir() {
         return Ok(());
@@ -205,21 +179,14 @@ fn expand(
         .map_err(|error| Error::new(format!("the pattern {text:?}: {error}")))?;
     let descends = text == "**" && !rest.is_empty();
     if descends {
-        expand(at, rest, found, hidden)?;
+        expand(at, rest, found)?;
     }
-    for path in entries(at, |name| pattern.matches(name))? {
+    for path in entries(at, |name| Ok(fits(&pattern, name)))? {
         let is_above = |above: &Path| identity(&above.join(".")) == identity(&path);
-        if !fits(
-            &pattern,
-            &path.file_name().unwrap_or_default().to_string_lossy(),
-        ) {
-            if (rest.is_empty() || path.is_dir()) && !is_beside_results(&path) {
-                hidden.insert(path);
-            }
-        } else if !descends {
-            expand(&path, rest, found, hidden)?;
+        if !descends {
+            expand(&path, rest, found)?;
         } else if path.is_dir() && !at.ancestors().any(is_above) {
-            expand(&path, parts, found, hidden)?;
+            expand(&path, parts, found)?;
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! File names as text. A name is any bytes, but JSON and messages are UTF-8.
+//! File names: which ones are data, and their text. A name is any bytes, but JSON and messages are UTF-8.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -6,6 +6,14 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Deserializer, Serializer};
+
+use crate::error::Error;
+
+/// The names of the markers and working files that jobs, systems and editors leave beside data.
+const MARKERS: &str = "_SUCCESS _SKIPPED* _job _logs _temporary _started_* _committed_* _metadata \
+    _common_metadata _spark_metadata _delta_log __MACOSX __pycache__ .*.crc .DS_Store ._* .directory \
+    .git .gitignore .gitattributes .gitkeep .keep .hg .svn .ipynb_checkpoints .*.swp .~lock.* ~$* \
+    Thumbs.db desktop.ini";
 
 /// Formats a path for results and messages. Invalid UTF-8, a tab and a line end become `\xNN`, so names stay
 /// distinct, and stay in their column. The URL of a web server loses its password.
@@ -23,14 +31,34 @@ pub(crate) fn shown(path: &Path) -> String {
     }
 }
 
-/// Returns true if a file of this name is skipped when an input folder or wildcard is expanded.
-pub(crate) fn is_hidden(name: &str) -> bool {
-    name.starts_with(['_', '.'])
+fn is_marker(name: &str) -> bool {
+    MARKERS
+        .split(' ')
+        .any(|marker| match marker.split_once('*') {
+            Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+            None => name == marker,
+        })
 }
 
-/// Matches a name against one glob component. A hidden name needs a pattern that starts with `_` or `.`.
+/// Returns true if an entry of an input folder is data, and false for a known marker.
+///
+/// # Errors
+/// For any other hidden name: it may be data, or a program's copy of the data beside it.
+pub(crate) fn is_data(folder: &str, name: &str) -> Result<bool, Error> {
+    if name.starts_with('.') && !is_marker(name) {
+        return Err(Error::new(format!(
+            "{folder} has the hidden entry {name:?}, which may or may not be data: move it away, or give \
+             patterns to --input, where * leaves out hidden names and .* matches them"
+        )));
+    }
+    Ok(!is_marker(name))
+}
+
+/// Matches a name against one glob component. As in a shell, a hidden name needs a pattern that begins with a
+/// dot. A marker likewise needs one that begins with the marker's first character.
 pub(crate) fn fits(pattern: &glob::Pattern, name: &str) -> bool {
-    pattern.matches(name) && (!is_hidden(name) || is_hidden(pattern.as_str()))
+    let begins_alike = pattern.as_str().chars().next() == name.chars().next();
+    pattern.matches(name) && (begins_alike || !name.starts_with('.') && !is_marker(name))
 }
 
 /// Encodes a path as a string for the job's journal. A path that is not UTF-8 is encoded as a NUL marker

@@ -7,6 +7,8 @@
 use std::fmt;
 use std::io::{BufRead, BufReader, Read};
 
+use encoding_rs::Encoding;
+
 use crate::error::{Error, Result, excerpt};
 use crate::function::Record;
 use crate::input::format::{Cutter, Dialect, Format};
@@ -15,7 +17,7 @@ use crate::input::rows::Body;
 use crate::input::source::{self, failure};
 use crate::input::split::{Chunk, Packing, Split};
 use crate::input::window::Window;
-use crate::input::{archive, decode};
+use crate::input::{archive, decode, documents};
 use crate::keys;
 
 /// The maximum bytes of one read.
@@ -84,7 +86,14 @@ pub(crate) fn records(
             }
             (Format::Kv, Some(separator)) => rows(chunk, separator, memory_bytes, cutter, each)?,
             (Format::Whole, _) => whole_file(chunk, memory_bytes / 2, cutter, each)?,
-            _ => lines(chunk, memory_bytes, cutter, each)?,
+            (Format::Json, _) => documents::read(chunk, memory_bytes, cutter, each)?,
+            _ => lines(
+                chunk,
+                open(chunk, &cutter.dialect)?,
+                memory_bytes,
+                cutter,
+                each,
+            )?,
         };
     }
     Ok(bytes)
@@ -184,7 +193,7 @@ fn whole_file(
         text = content.strip_prefix(MARK).unwrap_or(&content);
     }
     let at = RecordOrigin::whole(source, text);
-    each(&at, Ok(at.record(&[], text)))?;
+    each(&at, cutter.check_text(text).map(|()| at.record(&[], text)))?;
     Ok(read as u64)
 }
 
@@ -227,14 +236,20 @@ pub(crate) fn line_at(chunk: &Chunk, offset: u64) -> Result<u64> {
     }
 }
 
-fn window(chunk: &Chunk, dialect: &Dialect, memory_bytes: usize) -> Result<Window> {
+/// Returns a window on `reader`, which [`open`] has returned for `chunk`.
+pub(super) fn window(chunk: &Chunk, reader: Box<dyn Read>, memory_bytes: usize) -> Window {
     let block = (memory_bytes / 16).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-    let (reader, offset) = (open(chunk, dialect)?, chunk.start.saturating_sub(1));
-    Ok(Window::new(reader, offset, block, memory_bytes / 4))
+    Window::new(
+        reader,
+        chunk.start.saturating_sub(1),
+        block,
+        memory_bytes / 4,
+    )
 }
 
-pub(crate) fn lines(
+pub(super) fn lines(
     chunk: &Chunk,
+    reader: Box<dyn Read>,
     memory_bytes: usize,
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
@@ -242,7 +257,9 @@ pub(crate) fn lines(
     let source = &chunk.name();
     let (header_end, _) = header(chunk, cutter)?;
     let is_bytes = cutter.dialect.is_bytes();
-    let mut window = window(chunk, &cutter.dialect, memory_bytes)?;
+    let mut window = window(chunk, reader, memory_bytes);
+    // Lines up to this offset are UTF-8, or need not be. A check of each line would be slower.
+    let mut checked = if cutter.needs_text { 0 } else { u64::MAX };
     let mut line = (chunk.start == 0).then_some(1);
     let is_plain = chunk.packing == Packing::Plain;
     let end = if is_plain { chunk.end } else { u64::MAX };
@@ -252,6 +269,12 @@ pub(crate) fn lines(
     let mut from = if chunk.start > 0 { u64::MAX } else { 0 };
     while inside_foreign_line || window.offset() < end {
         let offset = window.offset();
+        let origin = |text| RecordOrigin {
+            source,
+            offset,
+            line,
+            text,
+        };
         match window
             .line()
             .map_err(|error| failure(source, offset, error))?
@@ -266,32 +289,23 @@ pub(crate) fn lines(
                 let text = &window.unread()[..len];
                 let text = if is_bytes { text } else { clean(text) };
                 if offset >= header_end && !cutter.is_blank(text) {
-                    let at = RecordOrigin {
-                        source,
-                        offset,
-                        line,
-                        text,
+                    let at = origin(text);
+                    let pair = if offset + len as u64 <= checked {
+                        cutter.cut(text)
+                    } else {
+                        checked = offset + Encoding::utf8_valid_up_to(window.unread()) as u64;
+                        cutter.check_text(text).and_then(|()| cutter.cut(text))
                     };
-                    let pair = cutter.cut(text);
                     each(&at, pair.map(|(key, value)| at.record(key, value)))?;
                 }
                 window.consume(with_end);
             }
             Some(Err(part)) => {
                 if !inside_foreign_line && offset >= header_end {
-                    let text = &window.unread()[..part];
-                    let reason = format!(
+                    let error = Error::bad_record(format!(
                         "a line is longer than {part} bytes, a quarter of the memory limit"
-                    );
-                    each(
-                        &RecordOrigin {
-                            source,
-                            offset,
-                            line,
-                            text,
-                        },
-                        Err(Error::bad_record(reason)),
-                    )?;
+                    ));
+                    each(&origin(&window.unread()[..part]), Err(error))?;
                 }
                 inside_foreign_line = true;
                 window.consume(part);

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Result, warn};
+use crate::error::Result;
 use crate::input::archive::{self, Member};
+use crate::input::documents::is_array;
 use crate::input::format::{Dialect, Format};
 use crate::input::kind::{Kind, ends_lines_with_return, refusal};
 use crate::input::name;
@@ -34,7 +35,7 @@ pub(crate) enum Packing {
     Gzip,
     /// A zstd file, or several concatenated ones.
     Zstd,
-    /// A file that cannot be cut, since another compression, its encoding or its line ends need decoding.
+    /// A file that cannot be cut, due to another compression, its encoding, its line ends or a JSON array.
     Other,
 }
 
@@ -200,26 +201,14 @@ fn cut(whole: &Chunk, target: u64) -> impl Iterator<Item = Split> {
 fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Chunk>> {
     let mut chunk = Chunk::plain(path.to_owned(), head.stamp.size);
     chunk.stamp = Some(head.stamp);
-    let is_recoded = dialect.foreign_encoding().is_some() || ends_lines_with_return(&head.bytes);
-    chunk.packing = match Kind::of(&head.bytes) {
+    chunk.packing = match Kind::of(&head.bytes, dialect) {
         Kind::Gzip => Packing::Gzip,
         Kind::Zstd => Packing::Zstd,
         Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
+        _ if is_array(&head.bytes) => Packing::Other,
         _ if dialect.is_bytes() => Packing::Plain,
-        Kind::Text if !is_recoded => Packing::Plain,
-        Kind::Utf16(encoding)
-            if dialect.foreign_encoding().is_none()
-                && encoding_rs::Encoding::for_bom(&head.bytes).is_none() =>
-        {
-            warn(&format!(
-                "{} is read as UTF-16 because of its zero bytes: say --encoding {} if that is right, \
-                 --encoding bytes if not",
-                chunk.name(),
-                encoding.name()
-            ));
-            Packing::Other
-        }
-        Kind::Text | Kind::Utf16(_) => Packing::Other,
+        Kind::Text(None) if !ends_lines_with_return(&head.bytes) => Packing::Plain,
+        Kind::Text(_) => Packing::Other,
         Kind::Zip => {
             return archive::members(&Chunk {
                 packing: Packing::Other,

@@ -1,23 +1,19 @@
 //! The store itself as input and output of a job: `kv://HOST:PORT/?match=PATTERN`.
 //!
-//! It uses only public commands. `KVORUM.VIEW` keeps the keys of all shards as they are when the job begins
-//! ([`view`]), and the maps read them from any node that has the view ([`read`]). `KVORUM.FENCE` and
-//! `KVORUM.FENCEDSET` let only the recorded winner of a reduce write its results ([`write`]).
+//! It uses only public commands. `KVORUM.MARK` keeps the keys of all shards as they are at one [`moment`], in
+//! a [`view`] of each shard, and the maps read them from any node that has the view ([`read`]). A [`target`]
+//! says where the results go. `KVORUM.FENCE` and `KVORUM.FENCEDSET` let only the recorded winner of a reduce
+//! write them ([`write`]).
 //!
 //! A part of the input is passed to workers as a URL of its own, so that the rest of a job need not know
 //! about keys: `kv://NODE,NODE/?view=NAME&slots=FIRST-LAST&match=PATTERN`.
-//!
-//! Slots may move while the shards are queried one after the other, and the shard manager does not stop them.
-//! So the job counts slots. A request names the slots that are left, its entry pins those that the group
-//! serves at that entry, and the reply says which. A moving slot is covered by its next owner.
-//!
-//! Such views show one moment of each shard. Jobs on tables take one [`moment`] of the whole store instead.
 //!
 //! A rename cannot publish keys. So each part of the output has a fence, and a writer that takes over first
 //! raises that fence on all slots.
 
 pub(crate) mod moment;
 pub(crate) mod read;
+pub(crate) mod target;
 pub(crate) mod url;
 pub(crate) mod view;
 pub(crate) mod write;
@@ -180,8 +176,7 @@ impl From<Uncovered> for Error {
 /// handled slots.
 ///
 /// Slots may move meanwhile. A covered slot is never named again, and a moving one is waited for, so each is
-/// covered once. Returns the sum of the replies' checksums: unless that is zero, keys of a database with
-/// sorted keys have moved between the slots of two replies.
+/// covered once.
 ///
 /// # Errors
 /// If a node refuses, or slots are not covered in time.
@@ -190,28 +185,27 @@ fn cover(
     seeds: &[String],
     args: impl Fn(u32) -> Vec<String>,
     mut done: impl FnMut(u32, &str, SlotSet),
-) -> Result<i64, Uncovered> {
+) -> Result<(), Uncovered> {
     let began = Instant::now();
     let (mut left, mut at, mut next_seed) = (SlotSet::all(), seeds[0].clone(), 0);
-    let (mut number, mut redirects, mut seams) = (0, 0, 0i64);
+    let (mut number, mut redirects) = (0, 0);
     loop {
         let request = args(number).into_iter().map(String::into_bytes);
         let request = Vec::from_iter(request.chain(slot_args(&left)));
         let request: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
         let reply = store.query_at(&at, &request);
         let covered = reply.as_deref().ok().and_then(Covered::read);
-        let covered = covered.map(|covered| (covered.slots, covered.seam));
         let reason = match covered
-            .filter(|(slots, _)| !slots.is_empty())
+            .map(|covered| covered.slots)
+            .filter(|slots| !slots.is_empty())
             .ok_or_else(|| Try::of(reply))
         {
-            Ok((slots, seam)) => {
-                seams = seams.wrapping_add(seam);
+            Ok(slots) => {
                 left.remove_all(&slots);
                 done(number, &at, slots);
                 redirects = 0;
                 if left.is_empty() {
-                    return Ok(seams);
+                    return Ok(());
                 }
                 String::new()
             }

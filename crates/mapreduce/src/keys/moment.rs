@@ -5,6 +5,7 @@
 use kvorum_client::mark::{Backoff, Failure, Shard};
 use kvorum_secret::{random, to_hex};
 
+use super::read::entries;
 use super::url::Url;
 use super::view::{Keeper, Views, notify_holder, splits_of};
 use super::{cover, look, open};
@@ -18,9 +19,27 @@ use crate::store::{BRIEFLY, TIMEOUT};
 pub(crate) struct Moments(Vec<(Vec<String>, Views, Keeper)>);
 
 impl Moments {
+    /// Runs the planning of a job. If it fails, the snapshots that it took are released.
+    pub(crate) fn during<T>(plan: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let mut moments = Self::default();
+        plan(&mut moments).inspect_err(|_| moments.let_go())
+    }
+
     /// Cuts the keys of a `kv://` URL into about `tasks` map tasks. All URLs of a cluster share one snapshot.
+    ///
+    /// # Errors
+    /// Also if no key matches, which is usually due to a typo.
     pub(crate) fn splits(&mut self, input: &str, tasks: u32) -> Result<Vec<Split>> {
         let url = Url::parse(input, &["match", "db"])?;
+        let splits = self.cut(&url, tasks)?;
+        match each_key_of(&splits, |_| Err(Error::Abandoned)) {
+            Ok(()) => Err(Error::new(format!("no key of the store matches {url}"))),
+            Err(Error::Abandoned) => Ok(splits),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn cut(&mut self, url: &Url, tasks: u32) -> Result<Vec<Split>> {
         let mut store = open(&url.nodes);
         let nodes = look(&mut store, &url.nodes, BRIEFLY)?.nodes;
         if let Some((_, views, _)) = self
@@ -28,7 +47,7 @@ impl Moments {
             .iter()
             .find(|(known, ..)| known.iter().any(|node| nodes.contains(node)))
         {
-            return splits_of(&url, &nodes, views, tasks);
+            return Ok(splits_of(url, &nodes, views, tasks));
         }
         let views = take(&mut store, &nodes)?;
         let keeper = Keeper::of_views(
@@ -37,15 +56,27 @@ impl Moments {
                 .map(|(view, _)| (view.clone(), nodes.clone()))
                 .collect(),
         );
-        let splits = splits_of(&url, &nodes, &views, tasks);
+        let splits = splits_of(url, &nodes, &views, tasks);
         self.0.push((nodes, views, keeper));
-        splits
+        Ok(splits)
     }
 
-    /// Releases the snapshots of a job that does not begin.
-    pub(crate) fn let_go(self) {
+    fn let_go(self) {
         self.0.into_iter().for_each(|(.., keeper)| keeper.let_go());
     }
+}
+
+/// Calls `each` with every key that matches a URL now.
+pub(super) fn each_key(url: &Url, each: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+    let mut moments = Moments::default();
+    let visited = each_key_of(&moments.cut(url, 1)?, each);
+    moments.let_go();
+    visited
+}
+
+fn each_key_of(splits: &[Split], mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+    let mut chunks = splits.iter().flat_map(|split| &split.0);
+    chunks.try_for_each(|chunk| entries(chunk, |entry| each(entry.key)))
 }
 
 fn take(store: &mut Store, nodes: &[String]) -> Result<Views> {

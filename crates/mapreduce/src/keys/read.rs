@@ -56,6 +56,7 @@ pub(crate) fn records(
         bytes += (key.len() + value.len()) as u64;
         let source = String::from_utf8_lossy(key);
         let line;
+        let is_text = cutter.check_text(&value);
         let cut = match cutter.format {
             _ if !is_shown => Err(Error::bad_record(format!(
                 "{source} has more bytes or elements than a view shows at once"
@@ -75,10 +76,20 @@ pub(crate) fn records(
             }
         };
         let location = RecordOrigin::whole(&source, &value);
-        each(
-            &location,
-            cut.map(|(key, value)| location.record(key, value)),
-        )
+        let record = cut.and_then(|(key, value)| {
+            if is_text.is_err() {
+                return Err(Error::bad_record(
+                    "the text is not UTF-8: convert it, or say --encoding bytes",
+                ));
+            }
+            if has_binary_element(entry.value) && [key, value].into_iter().any(has_replacement) {
+                return Err(Error::bad_record(
+                    "an element is not UTF-8, so JSON cannot hold it",
+                ));
+            }
+            Ok(location.record(key, value))
+        });
+        each(&location, record)
     })?;
     Ok(bytes)
 }
@@ -157,6 +168,18 @@ fn text_of(value: &Reply) -> std::borrow::Cow<'_, [u8]> {
         Reply::Bulk(Some(text)) => text[..].into(),
         other => json(other).to_string().into_bytes().into(),
     }
+}
+
+/// Returns true if [`text_of`] replaces bytes of this value.
+fn has_binary_element(value: &Reply) -> bool {
+    matches!(value, Reply::Array(items) if items.iter().any(|item| match item {
+        Reply::Bulk(Some(text)) => str::from_utf8(text).is_err(),
+        nested => has_binary_element(nested),
+    }))
+}
+
+fn has_replacement(text: &[u8]) -> bool {
+    memchr::memmem::find(text, "\u{fffd}".as_bytes()).is_some()
 }
 
 fn object_of(hash: &Reply) -> Vec<u8> {

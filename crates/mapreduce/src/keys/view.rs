@@ -1,8 +1,7 @@
-//! Views of the store's keys as they are when a job begins: taking, renewing and releasing them.
+//! Views, which are snapshots of single shards: cutting them into map tasks, renewing and releasing them.
 //!
-//! Every shard is asked to keep a view of its slots, and replies which they are; whatever moves meanwhile, no
-//! slot is in two views, and none is left out. A view expires a few minutes after its last renewal. So a job
-//! that dies leaves nothing behind, and a coordinator that takes over in time continues with the same views.
+//! A view expires a few minutes after its last renewal. So a job that dies leaves nothing behind, and a
+//! coordinator that takes over in time continues with the same views.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,11 +11,10 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_base::name::name_of;
-use kvorum_secret::{random, to_hex};
 
 use super::url::Url;
-use super::{PAUSE, cover, look, open};
-use crate::error::{Error, Result};
+use super::{PAUSE, open};
+use crate::error::Result;
 use crate::input::split::{Chunk, Split};
 use crate::store::BRIEFLY;
 use crate::store::client::{Reply, Store, Try};
@@ -25,37 +23,14 @@ use crate::store::client::{Reply, Store, Try};
 const LIFE: Duration = Duration::from_secs(600);
 /// The interval between two renewals of the shards' snapshots.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// The most attempts to snapshot all shards. An attempt fails if keys move between slots meanwhile.
-const TRIES_MAX: u32 = 16;
 /// The made-up size of a map task's range of keys, as the real size is unknown. Sampling reads at most this.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
 /// The name and the slots of each shard snapshot. Together the snapshots hold every key exactly once.
 pub(super) type Views = Vec<(String, SlotSet)>;
 
-/// Takes a snapshot of every shard, and cuts the keys into about `tasks` map tasks.
-///
-/// # Errors
-/// If the URL is wrong, no key matches, or not every slot of the store has an owner that answers.
-pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
-    let url = Url::parse(input, &["match", "db"])?;
-    let mut store = open(&url.nodes);
-    let nodes = look(&mut store, &url.nodes, BRIEFLY)?.nodes;
-    let views = pin_all(&mut store, &nodes)?;
-    splits_of(&url, &nodes, &views, tasks).inspect_err(|_| {
-        for (view, _) in &views {
-            notify_holder(&mut store, &nodes, view, &["DROP"]);
-        }
-    })
-}
-
 /// Cuts the keys that a URL selects in these shard snapshots into about `tasks` map tasks.
-pub(super) fn splits_of(
-    url: &Url,
-    nodes: &[String],
-    views: &Views,
-    tasks: u32,
-) -> Result<Vec<Split>> {
+pub(super) fn splits_of(url: &Url, nodes: &[String], views: &Views, tasks: u32) -> Vec<Split> {
     // A snapshot has the keys of all databases, so the database number is encoded into the pattern.
     let pattern = name_of(url.database(), url.get("match").unwrap_or(b"*"));
     let per_task = kvorum_base::slot::SLOT_COUNT.div_ceil(tasks.clamp(1, 4096) as u16);
@@ -73,46 +48,7 @@ pub(super) fn splits_of(
             )]));
         }
     }
-    find_a_key(&splits, url)?;
-    Ok(splits)
-}
-
-fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
-    let life = LIFE.as_secs().to_string();
-    for _ in 0..TRIES_MAX {
-        let tag = to_hex(&random::<8>());
-        let name = |number: u32| format!("mr:{tag}:{number}");
-        let pin = |number| {
-            let args = ["KVORUM.VIEW", "PIN", &name(number), &life];
-            args.map(str::to_owned).to_vec()
-        };
-        let mut views = Vec::new();
-        let seams = cover(store, nodes, pin, |number, _, slots| {
-            views.push((name(number), slots));
-        });
-        if matches!(seams, Ok(0)) {
-            return Ok(views);
-        }
-        // Release these snapshots before the retry, since each shard allows only a few at a time.
-        for (view, _) in &views {
-            notify_holder(store, nodes, view, &["DROP"]);
-        }
-        seams?;
-    }
-    Err(Error::new(
-        "ranges were split and moved each time that the job took its views: start it again",
-    ))
-}
-
-/// Checks that the pattern matches some key. One that matches none is usually a typo.
-fn find_a_key(splits: &[Split], url: &Url) -> Result<()> {
-    for chunk in splits.iter().flat_map(|split| &split.0) {
-        match super::read::entries(chunk, |_| Err(Error::Abandoned)) {
-            Err(Error::Abandoned) => return Ok(()),
-            other => other?,
-        }
-    }
-    Err(Error::new(format!("no key of the store matches {url}")))
+    splits
 }
 
 /// Cuts a shard snapshot's slots into ranges of `each` slots; the last may have fewer. A range may also span

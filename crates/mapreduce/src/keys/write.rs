@@ -14,83 +14,39 @@
 //! may still have an early value instead of its last. So a coordinator that takes over writes every part
 //! anew.
 //!
-//! A key may come several times in a part, and then the last value counts. So writes must not be reordered:
+//! Nothing is written until all parts are complete and checked. Then `--existing-keys delete` deletes the old
+//! keys, under the fence of part 0. A successor raises that fence before it writes anything, so a late
+//! deletion never removes its results.
+//!
+//! With `--keep-last` a key may come several times, and the last value counts. So writes keep their order:
 //! keys are written in batches, each key once in a batch, and the next batch follows when the previous one is
 //! done. If a write's outcome is unknown, the fence is raised before it is sent again, or the old request
 //! could arrive after a later one.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kvorum_base::slot::slot_of_key;
-use kvorum_secret::{random, to_hex};
-use serde::{Deserialize, Serialize};
 
-use super::url::Url;
+use super::target::{ExistingKeys, Target, each_line};
 use super::{PAUSE, SlotMap, Uncovered, cover, look, open};
 use crate::error::{Error, Result};
 use crate::function::split_pair;
+use crate::store::TIMEOUT;
 use crate::store::client::{Reply, Store, Try, judge};
-use crate::store::{BRIEFLY, TIMEOUT};
 use crate::table::output::parse_hash;
 
-/// How long a job may write its results. Then its fencing tokens expire, and the cluster refuses its writes.
-const TIME: Duration = Duration::from_secs(3 * 24 * 3600);
 /// The maximum number of lines in one batch of writes.
 const BATCH_LINES: usize = 2000;
 const BATCH_BYTES: usize = 1 << 20;
 /// A Lua script that replaces the string key by a Redis hash, but only if its value is the marker `ARGV[1]`.
-/// The other arguments are the fields and values of the hash.
+/// The other arguments are the fields and values of the hash. Without them, the key is only deleted.
 const MAKE_HASH: &[u8] = b"\
     if redis.pcall('GET', KEYS[1]) ~= ARGV[1] then return end \
     redis.call('DEL', KEYS[1]) \
     for at = 2, #ARGV, 2 do redis.call('HSET', KEYS[1], ARGV[at], ARGV[at + 1]) end";
-
-/// The kvorum cluster into which a job writes its results as keys. Stored in the job's description.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Target {
-    /// The output URL as the user gave it: `kv://HOST:PORT/?prefix=PREFIX`.
-    url: String,
-    /// The unique name prefix of this job's fencing tokens, which block the writes of a replaced coordinator.
-    job: String,
-    /// When the cluster forgets this job's fencing tokens and refuses its writes, in Unix milliseconds.
-    until_ms: u64,
-    /// True if the results are table rows, each of which is stored as a Redis hash.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    has_rows: bool,
-}
-
-/// The outcome of writing one reduce's output file as keys.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Written {
-    /// Every line of the output file has been written as a key.
-    All,
-    /// Another coordinator has taken over the writing of this file.
-    ByAnother,
-}
-
-impl Target {
-    /// Parses the `kv://` output URL of a new job, and checks that a node of that cluster answers.
-    ///
-    /// # Errors
-    /// If the URL is wrong, or no node answers there.
-    pub(crate) fn new(url: &str, has_rows: bool) -> Result<Self> {
-        let nodes = Url::parse(url, &["prefix", "db"])?.nodes;
-        look(&mut open(&nodes), &nodes, BRIEFLY)?;
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let until = now.unwrap_or_default() + TIME;
-        Ok(Self {
-            url: url.to_owned(),
-            job: to_hex(&random::<8>()),
-            until_ms: until.as_millis() as u64,
-            has_rows,
-        })
-    }
-}
 
 /// Writes the reduces' output files as keys, one after the other, on a thread of its own, so that the
 /// coordinator keeps serving its workers.
@@ -99,31 +55,33 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    /// Starts the thread that writes reduce outputs as keys. `said` gets the result for each file. It is not
-    /// called if another coordinator has taken over, which this one learns from the job's journal.
+    /// Starts the thread that writes the outputs of `reduces` tasks as keys. `said` gets the result for each
+    /// file. It is not called if another coordinator has taken over, which this one learns from the journal.
     pub(crate) fn start(
         target: Target,
         epoch: u32,
+        reduces: u32,
         said: impl Fn(u32, Result<()>) + Send + 'static,
     ) -> Self {
         let (parts, wanted): (_, Receiver<(u32, PathBuf)>) = channel();
         std::thread::spawn(move || {
-            let mut writer = None;
+            let (mut writer, mut waiting) = (None, BTreeMap::new());
             for (part, file) in wanted {
-                if writer.is_none() {
-                    match Writer::open(target.clone(), epoch) {
-                        Ok(opened) => writer = Some(opened),
-                        Err(error) => {
-                            said(part, Err(error));
-                            continue;
-                        }
+                waiting.insert(part, file);
+                if writer.is_none() && waiting.len() == reduces as usize {
+                    let files = Vec::from_iter(waiting.values().map(PathBuf::as_path));
+                    match Writer::prepare(&target, epoch, &files) {
+                        Ok(prepared) => writer = Some(prepared),
+                        Err(Error::Abandoned) => return,
+                        Err(error) => said(part, Err(error)),
                     }
                 }
                 let Some(writer) = &mut writer else { continue };
-                match writer.write(part, &file) {
-                    Ok(Written::All) => said(part, Ok(())),
-                    Ok(Written::ByAnother) => {}
-                    Err(error) => said(part, Err(error)),
+                while let Some((part, file)) = waiting.pop_first() {
+                    match writer.write(part, &file) {
+                        Err(Error::Abandoned) => return,
+                        result => said(part, result),
+                    }
                 }
             }
         });
@@ -132,11 +90,13 @@ impl Exporter {
 
     /// Queues the accepted output file of the reduce `part`, to be written as keys.
     pub(crate) fn write(&self, part: u32, file: PathBuf) {
-        // Sending cannot fail: the thread ends only when this sender is dropped.
+        // The thread has ended only if another coordinator has taken over.
         let _ = self.parts.send((part, file));
     }
 }
 
+/// Writes keys under fencing tokens. Its methods return [`Error::Abandoned`] if another coordinator has taken
+/// over.
 struct Writer {
     target: Target,
     prefix: Vec<u8>,
@@ -149,10 +109,18 @@ struct Writer {
     nodes: Vec<String>,
     /// The address of each slot's primary, as far as known.
     homes: BTreeMap<u16, String>,
+    /// The part whose fence guards the writes.
+    part: u32,
+    /// The writes that are not done yet, and their size.
+    batch: BTreeMap<Vec<u8>, Content>,
+    batch_bytes: usize,
 }
 
-/// Keys, each with its value or with the fields and values of its hash.
-type Batch = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
+enum Content {
+    String(Vec<u8>),
+    /// The fields and values of a hash. Writing an empty hash deletes the key.
+    Hash(Vec<Vec<u8>>),
+}
 
 type Request = Vec<Vec<u8>>;
 
@@ -164,134 +132,120 @@ enum Sent {
     Refused(String),
     /// The outcome of some writes is unknown.
     InDoubt,
-    /// The writes were refused, because the cluster now expects this other fencing token.
-    Fenced(u64),
 }
 
 impl Writer {
-    fn open(target: Target, epoch: u32) -> Result<Self> {
-        let url = Url::parse(&target.url, &["prefix", "db"])?;
+    /// Checks the job's result files, connects to the cluster, and deletes its old keys if the user asked to.
+    fn prepare(target: &Target, epoch: u32, files: &[&Path]) -> Result<Self> {
+        target.refuse_repeated_keys(files)?;
+        let url = target.url()?;
         let mut store = open(&url.nodes);
         let SlotMap { nodes, homes } = look(&mut store, &url.nodes, TIMEOUT)?;
-        Ok(Self {
+        let mut this = Self {
+            target: target.clone(),
             prefix: url.get("prefix").unwrap_or_default().to_vec(),
             database: (url.database() != 0).then(|| url.database().to_string()),
             epoch,
             raised: 0,
-            nodes,
             store,
+            nodes,
             homes,
-            target,
-        })
+            part: 0,
+            batch: BTreeMap::new(),
+            batch_bytes: 0,
+        };
+        if target.conflicts.existing_keys == Some(ExistingKeys::Delete) {
+            this.raise()?;
+            target.each_existing_key(|key| {
+                this.put(key.to_vec(), Content::Hash(Vec::new()), key.len())
+            })?;
+            this.flush()?;
+        }
+        Ok(this)
     }
 
     /// Writes all lines of one reduce task's output file to the cluster as keys.
-    fn write(&mut self, part: u32, file: &Path) -> Result<Written> {
-        let mut number = self.next_number();
-        if !self.raise(part, number)? {
-            return Ok(Written::ByAnother);
-        }
-        let what = || Error::io(format!("read {}", file.display()));
-        let mut lines = BufReader::with_capacity(BATCH_BYTES, File::open(file).map_err(what())?);
-        loop {
-            let mut batch = self.next_batch(&mut lines).map_err(what())?;
-            if batch.is_empty() {
-                break;
-            }
-            while !batch.is_empty() {
-                match self.send(part, number, &mut batch)? {
-                    Sent::All | Sent::Refused(_) => {}
-                    Sent::InDoubt => {
-                        number = self.next_number();
-                        if !self.raise(part, number)? {
-                            return Ok(Written::ByAnother);
-                        }
-                    }
-                    Sent::Fenced(other) if other > number => return Ok(Written::ByAnother),
-                    Sent::Fenced(_) => return Err(Error::new("a fence was lowered")),
-                }
-            }
-        }
-        number = self.next_number();
-        Ok(match self.raise(part, number)? {
-            true => Written::All,
-            false => Written::ByAnother,
-        })
+    fn write(&mut self, part: u32, file: &Path) -> Result<()> {
+        self.part = part;
+        self.batch.clear();
+        self.raise()?;
+        each_line(&[file], |line| {
+            let (key, content) = if self.target.has_rows {
+                let (key, fields) = parse_hash(line)?;
+                (key, Content::Hash(fields))
+            } else {
+                let (key, value) = split_pair(line);
+                (key.to_vec(), Content::String(value.to_vec()))
+            };
+            self.put([&self.prefix[..], &key].concat(), content, line.len())
+        })?;
+        self.flush()?;
+        self.raise()
     }
 
-    /// Returns a fencing token above all that this coordinator, or an earlier one, has used.
-    fn next_number(&mut self) -> u64 {
-        self.raised += 1;
+    /// Returns the current fencing token, which is above all earlier ones of this and former coordinators.
+    fn number(&self) -> u64 {
         u64::from(self.epoch) << 24 | u64::from(self.raised)
     }
 
-    fn fence(&self, part: u32) -> String {
-        format!("mr:{}:{part}", self.target.job)
-    }
-
-    /// Sets the fencing token of the output file `part` to `number` on all shards, which then refuse that
-    /// file's writes with a lower token. Returns false if another writer has set a higher token.
-    fn raise(&mut self, part: u32, number: u64) -> Result<bool> {
-        let args = [
-            "KVORUM.FENCE".to_owned(),
-            "RAISE".to_owned(),
-            self.fence(part),
+    /// Returns the name, the expiry time and the token of the current part's fence.
+    fn fence(&self) -> [String; 3] {
+        let name = format!("mr:{}:{}", self.target.job, self.part);
+        [
+            name,
             self.target.until_ms.to_string(),
-            number.to_string(),
-        ];
-        match cover(
-            &mut self.store,
-            &self.nodes,
-            |_| args.to_vec(),
-            |_, _, _| {},
-        ) {
-            Ok(_) => Ok(true),
-            Err(Uncovered::Refused(_, text)) if fenced(&text).is_some() => Ok(false),
-            Err(why) => Err(why.into()),
+            self.number().to_string(),
+        ]
+    }
+
+    /// Sets a new token for the current part on all shards, which then refuse its writes with a lower one.
+    fn raise(&mut self) -> Result<()> {
+        self.raised += 1;
+        let args = [
+            &["KVORUM.FENCE", "RAISE"].map(str::to_owned)[..],
+            &self.fence(),
+        ]
+        .concat();
+        match cover(&mut self.store, &self.nodes, |_| args.clone(), |_, _, _| {}) {
+            Err(Uncovered::Refused(_, text)) if fenced(&text).is_some() => Err(Error::Abandoned),
+            covered => Ok(covered?),
         }
     }
 
-    /// Returns the next lines, as keys and values. Of several values of a key the last one counts.
-    fn next_batch(&self, lines: &mut impl BufRead) -> std::io::Result<Batch> {
-        let (mut batch, mut bytes, mut line) = (Batch::new(), 0, Vec::new());
-        while batch.len() < BATCH_LINES && bytes < BATCH_BYTES {
-            line.clear();
-            if lines.read_until(b'\n', &mut line)? == 0 {
-                break;
-            }
-            bytes += line.len();
-            let line = line.strip_suffix(b"\n").unwrap_or(&line);
-            let (key, content) = if self.target.has_rows {
-                parse_hash(line).map_err(std::io::Error::other)?
-            } else {
-                let (key, value) = split_pair(line);
-                (key.to_vec(), vec![value.to_vec()])
-            };
-            batch.insert([&self.prefix[..], &key].concat(), content);
+    /// Adds a write of about `bytes` to the batch, in place of an earlier one of its key. Sends a full batch.
+    fn put(&mut self, key: Vec<u8>, content: Content, bytes: usize) -> Result<()> {
+        self.batch.insert(key, content);
+        self.batch_bytes += bytes;
+        if self.batch.len() < BATCH_LINES && self.batch_bytes < BATCH_BYTES {
+            return Ok(());
         }
-        Ok(batch)
+        self.flush()
     }
 
-    /// Sends the remaining keys of a batch to their owners, until all are written or the caller must act.
-    /// Removes the written keys from `batch`.
-    fn send(&mut self, part: u32, number: u64, batch: &mut Batch) -> Result<Sent> {
-        let began = Instant::now();
-        while !batch.is_empty() {
+    /// Sends the keys of the batch to their owners, until all are written.
+    fn flush(&mut self) -> Result<()> {
+        let mut began = Instant::now();
+        self.batch_bytes = 0;
+        'batch: while !self.batch.is_empty() {
             let mut by_node: BTreeMap<String, Vec<Vec<u8>>> = BTreeMap::new();
-            for key in batch.keys() {
+            for key in self.batch.keys() {
                 let home = self.homes.get(&slot_of_key(key).get());
                 let home = home.unwrap_or(&self.nodes[0]).clone();
                 by_node.entry(home).or_default().push(key.clone());
             }
-            let (before, mut refusal) = (batch.len(), None);
+            let (before, mut refusal) = (self.batch.len(), None);
             for (node, keys) in by_node {
-                match self.send_to(&node, &keys, part, number, batch)? {
+                match self.send_to(&node, &keys)? {
                     Sent::All => {}
                     Sent::Refused(text) => refusal = Some(text),
-                    other => return Ok(other),
+                    Sent::InDoubt => {
+                        self.raise()?;
+                        began = Instant::now();
+                        continue 'batch;
+                    }
                 }
             }
-            if refusal.is_some() || batch.len() == before {
+            if refusal.is_some() || self.batch.len() == before {
                 if began.elapsed() > TIMEOUT {
                     let why =
                         refusal.unwrap_or_else(|| "the nodes redirect to each other".to_owned());
@@ -302,7 +256,7 @@ impl Writer {
                 std::thread::sleep(PAUSE);
             }
         }
-        Ok(Sent::All)
+        Ok(())
     }
 
     /// Sends a pipeline to the job's database. Returns the replies, and whether the connection broke.
@@ -326,31 +280,26 @@ impl Writer {
         Ok((replies, error.is_some()))
     }
 
-    fn send_to(
-        &mut self,
-        node: &str,
-        keys: &[Vec<u8>],
-        part: u32,
-        number: u64,
-        batch: &mut Batch,
-    ) -> Result<Sent> {
-        let fence = self.fence(part);
-        let numbers = [self.target.until_ms, number].map(|number| number.to_string());
-        let fence = [&fence, &numbers[0], &numbers[1]].map(String::as_bytes);
-        let request = |key: &Vec<u8>| match self.target.has_rows {
-            true => set_hash(key, &batch[key], fence),
-            false => set_string(key, &batch[key][0], fence),
+    /// Sends these keys of the batch to one node, and removes the written ones from the batch.
+    fn send_to(&mut self, node: &str, keys: &[Vec<u8>]) -> Result<Sent> {
+        let fence = self.fence();
+        let fence = fence.each_ref().map(String::as_bytes);
+        let request = |key: &Vec<u8>| match &self.batch[key] {
+            Content::String(value) => set_string(key, value, fence),
+            Content::Hash(fields) => set_hash(key, fields, fence),
         };
         let requests: Vec<Request> = keys.iter().map(request).collect();
         let (replies, is_broken) = self.pipeline(node, &requests)?;
         let mut sent = Sent::All;
         for (key, reply) in keys.iter().zip(replies) {
             let Some(text) = first_error(reply) else {
-                batch.remove(key);
+                self.batch.remove(key);
                 continue;
             };
-            if let Some(other) = fenced(&text) {
-                return Ok(Sent::Fenced(other));
+            match fenced(&text) {
+                Some(other) if other > self.number() => return Err(Error::Abandoned),
+                Some(_) => return Err(Error::new("a fence was lowered")),
+                None => {}
             }
             let in_doubt = text.starts_with("UNKNOWN");
             match judge(text) {

@@ -84,7 +84,7 @@ pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
 }
 
 /// Finds the objects below `folder` whose paths match `patterns`, which has one glob per path component. Once
-/// the patterns are used up, everything in the folder matches, except names that begin with `_` or `.`.
+/// the patterns are used up, everything in the folder matches, except marker files.
 fn walk(
     bucket: &Bucket,
     folder: &str,
@@ -113,16 +113,17 @@ fn walk(
         return Err(list::unfinished(&url));
     }
     let fits = |name: &str| match patterns.first() {
-        Some(pattern) => name::fits(pattern, name),
-        None => !name::is_hidden(name),
+        Some(pattern) => Ok(name::fits(pattern, name)),
+        None => name::is_data(&url, name),
     };
-    if patterns.len() < 2 {
-        let names = listing.objects.iter().filter(|name| fits(name));
-        found.extend(names.map(|name| below(folder, name)));
+    for name in listing.objects.iter().filter(|_| patterns.len() < 2) {
+        found.extend(fits(name)?.then(|| below(folder, name)));
     }
     let rest = patterns.get(1..).unwrap_or_default();
-    for name in listing.folders.iter().filter(|name| fits(name)) {
-        walk(bucket, &below(folder, name), rest, output, found)?;
+    for name in &listing.folders {
+        if fits(name)? {
+            walk(bucket, &below(folder, name), rest, output, found)?;
+        }
     }
     Ok(())
 }
@@ -165,8 +166,9 @@ mod tests {
             "logs/a/2.gz",
             "logs/b/1.txt",
             "logs/b/deep/3.txt",
-            "logs/_hidden/1.txt",
+            "logs/_temporary/1.txt",
             "logs/.1.txt",
+            "logs/b/_late.txt",
             "done/_SUCCESS",
             "done/part-00000-x-1-1",
             "done/part-00000-x-1-2",
@@ -185,7 +187,10 @@ mod tests {
             ("logs/a/1.txt", &["logs/a/1.txt"]),
             ("logs/a", &["logs/a/1.txt", "logs/a/2.gz"]),
             ("logs/*/1.txt", &["logs/a/1.txt", "logs/b/1.txt"]),
-            ("logs/b*", &["logs/b/1.txt", "logs/b/deep/3.txt"]),
+            (
+                "logs/b*",
+                &["logs/b/1.txt", "logs/b/_late.txt", "logs/b/deep/3.txt"],
+            ),
             ("logs/[ab]/?.gz", &["logs/a/2.gz"]),
             ("done/", &["done/part-00000-x-1-2"]),
             ("done/part-*", &["done/part-00000-x-1-2"]),
@@ -199,5 +204,7 @@ mod tests {
         }
         let error = find(&format!("{base}/logs/**/1.txt"), None).expect_err("refused");
         assert!(error.to_string().contains("name the folder"), "{error}");
+        let error = find(&format!("{base}/logs"), None).expect_err("refused");
+        assert!(error.to_string().contains("\".1.txt\""), "{error}");
     }
 }

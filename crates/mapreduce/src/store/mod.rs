@@ -45,6 +45,11 @@ pub(crate) const BRIEFLY: Duration = Duration::from_secs(10);
 /// The key with the names of all jobs.
 pub(crate) const INDEX: &str = "{mr}:jobs";
 
+/// Returns true for a key that holds the state of jobs, and not a user's data.
+pub(crate) fn is_record_of_jobs(key: &[u8]) -> bool {
+    key.starts_with(b"{mr:") || key.starts_with(b"{mr}:")
+}
+
 /// The address of the store, and the login there.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreOptions {

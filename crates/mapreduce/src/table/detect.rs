@@ -1,4 +1,4 @@
-//! Detects a file's layout from its beginning: the encoding, CSV or JSON Lines, the separator, the header.
+//! Detects a file's layout from its beginning: CSV or JSON, the separator, the header.
 //!
 //! Each separator is tried with each of the first rows as the header. The names that the user gave decide
 //! first, and then the shape: a header is as wide as most rows, and a title leaves most of its cells empty.
@@ -6,14 +6,15 @@
 use std::cmp::Reverse;
 use std::io::{BufRead, BufReader, Cursor, Read};
 
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-
 use crate::error::{Error, Result, warn};
+use crate::input::decode::utf8;
+use crate::input::documents::is_array;
 use crate::input::format::Dialect;
+use crate::input::kind::HEAD_BYTES;
 use crate::input::read::{self, clean};
 use crate::input::rows::{MULTILINE_BYTES_MAX, Rows};
 use crate::input::source::failure;
-use crate::input::split::{Chunk, Packing};
+use crate::input::split::Chunk;
 use crate::table::names;
 use crate::table::read::{CsvShape, Syntax, checksum};
 use crate::table::row::Column;
@@ -26,18 +27,13 @@ const COLUMNS_MAX: usize = 16_384;
 /// The cell separators that are tried on a CSV file. If several fit equally well, the earliest wins.
 const SEPARATORS: [u8; 4] = *b",\t;|";
 
-pub(super) struct Detected {
-    pub(super) syntax: Syntax,
-    pub(super) encoding: Option<String>,
-    /// The unique names of the CSV columns; empty for JSON documents.
-    pub(super) names: Vec<String>,
-}
-
 /// One of the first non-empty rows of a CSV file, which are examined to find its header.
 struct FrontRow {
     line: u64,
     end: u64,
     cells: Vec<String>,
+    /// The error if the row is not UTF-8.
+    fault: Option<Error>,
 }
 
 impl FrontRow {
@@ -69,29 +65,17 @@ struct Score {
     fitting_rows: usize,
 }
 
-/// Detects the layout of a file. If the file needs decoding, records that in `chunk`.
-pub(super) fn detect(chunk: &mut Chunk, dialect: &Dialect, wanted: &[Column]) -> Result<Detected> {
-    let (name, mut dialect) = (chunk.name(), dialect.clone());
-    let mut text = front(chunk, &dialect)?;
-    if dialect.encoding.is_none()
-        && let Some(guess) = guess_encoding(&text)
-    {
-        warn(&format!(
-            "{name} is not UTF-8, and is read as {guess}: if that is wrong, give --encoding"
-        ));
-        (dialect.encoding, chunk.packing) = (Some(guess.to_owned()), Packing::Other);
-        text = front(chunk, &dialect)?;
+/// Detects the syntax of a file, and the unique names of its columns if it is CSV.
+pub(super) fn detect(
+    chunk: &Chunk,
+    dialect: &Dialect,
+    wanted: &[Column],
+) -> Result<(Syntax, Vec<String>)> {
+    let (name, text) = (chunk.name(), front(chunk, dialect)?);
+    if is_array(&text[..text.len().min(HEAD_BYTES)]) || is_json_lines(&text, &name)? {
+        return Ok((Syntax::Json, Vec::new()));
     }
-    let (syntax, names) = if is_json(&text, &name)? {
-        (Syntax::Json, Vec::new())
-    } else {
-        csv(&text, &name, &dialect, wanted)?
-    };
-    Ok(Detected {
-        syntax,
-        encoding: dialect.encoding,
-        names,
-    })
+    csv(&text, &name, dialect, wanted)
 }
 
 fn front(chunk: &Chunk, dialect: &Dialect) -> Result<Vec<u8>> {
@@ -107,27 +91,7 @@ fn front(chunk: &Chunk, dialect: &Dialect) -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Guesses the encoding of a text. Returns `None` if it is mostly valid UTF-8: a few damaged characters are
-/// better than garbling all the others with a wrong encoding.
-fn guess_encoding(text: &[u8]) -> Option<&'static str> {
-    str::from_utf8(text).err()?;
-    let (mut valid, mut invalid) = (0, 0);
-    for chunk in text.utf8_chunks() {
-        valid += chunk
-            .valid()
-            .chars()
-            .filter(|letter| !letter.is_ascii())
-            .count();
-        invalid += chunk.invalid().len();
-    }
-    (invalid > valid).then(|| {
-        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-        detector.feed(text, true);
-        detector.guess(None, Utf8Detection::Deny).name()
-    })
-}
-
-fn is_json(text: &[u8], name: &str) -> Result<bool> {
+fn is_json_lines(text: &[u8], name: &str) -> Result<bool> {
     let lines = text
         .split(|byte| *byte == b'\n')
         .map(|line| clean(line).trim_ascii());
@@ -135,16 +99,14 @@ fn is_json(text: &[u8], name: &str) -> Result<bool> {
     let Some((first, rest)) = lines.next().and_then(<[u8]>::split_first) else {
         return Ok(false);
     };
-    let (what, filter) = match (first, rest.trim_ascii_start()) {
-        (b'{', [b'"' | b'\'' | b'}', ..]) => return Ok(true),
-        (b'{', []) => ("JSON with an object over several lines", "."),
-        (b'[', [] | [b'{' | b']', ..]) => ("a JSON array", ".[]"),
-        _ => return Ok(false),
-    };
-    Err(Error::new(format!(
-        "{name} is {what}, but a job reads JSON Lines, one object in each line: convert it with \
-         jq -c '{filter}'"
-    )))
+    match (first, rest.trim_ascii_start()) {
+        (b'{', [b'"' | b'\'' | b'}', ..]) => Ok(true),
+        (b'{', []) | (b'[', [] | [b'{' | b']', ..]) => Err(Error::new(format!(
+            "{name} is JSON, but has neither an object in each line nor one array of objects: convert it, \
+             for example with jq -c"
+        ))),
+        _ => Ok(false),
+    }
 }
 
 fn csv(
@@ -188,19 +150,22 @@ fn csv(
         body: 0,
         width,
         header: None,
-        skips_totals: false,
     };
     let mut titles = vec![String::new(); width];
     if dialect.header != Some(0) {
+        if let Some(fault) = &header.fault {
+            return Err(Error::new(format!("{location}: {fault}")));
+        }
         titles.clone_from_slice(&header.cells[..width]);
         shape.body = header.end;
         shape.header = (width > 1).then(|| (titles[0].clone(), checksum(&header.cells)));
     }
-    // The header is only a guess if the flags name no column to confirm it. Warn if it looks unusual.
-    if wanted.is_empty() && dialect.header.is_none() && (header.line > 1 || header.has_numbers()) {
-        warn(&format!(
-            "{location} is read as the header: name another line with --header N, or none with 0"
-        ));
+    // If the flags name no column, only its look confirms the header.
+    if wanted.is_empty() && dialect.header.is_none() && header.has_numbers() {
+        return Err(Error::new(format!(
+            "{location} has numbers, and may not be the header: give its line with --header N, or --header 0 \
+             for none"
+        )));
     }
     let names = column_names(&titles, wanted)
         .map_err(|error| Error::new(format!("{location}: {error}")))?;
@@ -219,6 +184,7 @@ fn front_rows(text: &[u8], separator: u8, first_line: u64) -> Vec<FrontRow> {
                 line,
                 end: rows.end(),
                 cells: cells.to_strings(),
+                fault: utf8(rows.origin("").text).err(),
             });
         }
     }

@@ -2,8 +2,6 @@
 
 use std::borrow::Cow;
 
-use serde_json::value::RawValue;
-
 use crate::error::{Error, Result};
 use crate::input::cells::{CellKind, Cells, Span};
 use crate::input::json;
@@ -71,10 +69,13 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn read_json(&mut self, text: &[u8], entry: Option<&Entry<'_>>) -> Result<()> {
-        let fields = json::entries(text)?;
+        let mut standard = Vec::new();
+        let fields = json::document(text, &mut standard)?;
         self.begin(&fields);
         for column in self.columns {
-            let Some(value) = find_nested(&fields, &column.name) else {
+            let Some(value) =
+                json::find_nested(&fields, &column.name, &|object, name| find(object, name))?
+            else {
                 self.push_missing(&column.name, entry);
                 continue;
             };
@@ -150,15 +151,4 @@ fn find<T: Copy>(fields: &[(Cow<'_, str>, T)], name: &str) -> Option<T> {
     let exact = fields.iter().rfind(|(field, _)| field == name);
     let found = exact.or_else(|| fields.iter().rfind(|(field, _)| names::same(field, name)));
     found.map(|(_, value)| *value)
-}
-
-/// Returns the field named `path`. If there is none, reads a path like `a.b` as field `b` of object `a`.
-fn find_nested<'a>(fields: &[(Cow<'_, str>, &'a RawValue)], path: &str) -> Option<&'a RawValue> {
-    find(fields, path).or_else(|| {
-        let (outer, inner) = path.split_once('.')?;
-        find_nested(
-            &json::entries(find(fields, outer)?.get().as_bytes()).ok()?,
-            inner,
-        )
-    })
 }

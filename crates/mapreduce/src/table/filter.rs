@@ -33,6 +33,7 @@ pub(super) struct Condition {
     pub(super) column: String,
     accepted: &'static [Ordering],
     operand: Operand,
+    is_quoted: bool,
     /// The operand as a date or time, for a column that has such cells.
     timestamp: Option<Timestamp>,
 }
@@ -86,6 +87,7 @@ impl Condition {
             },
             accepted,
             operand,
+            is_quoted: unquoted(value).is_some(),
         })
     }
 
@@ -98,8 +100,10 @@ impl Condition {
             && matches!(content, Content::Dates | Content::Times | Content::Empty)
     }
 
+    /// Returns true if cells are ordered letter by letter, though the operand is unquoted or a date.
     pub(super) fn orders_texts(&self, content: Content) -> bool {
         matches!(self.operand, Operand::Text(_))
+            && (!self.is_quoted || self.timestamp.is_some())
             && !tests_equality(self.accepted)
             && !self.compares_timestamps(content)
     }
@@ -144,6 +148,7 @@ impl Condition {
             name,
             content,
             date_order,
+            short_years,
             ..
         } = &row.columns[column];
         let wrong = |problem: &str| {
@@ -157,8 +162,8 @@ impl Condition {
             _ => {}
         }
         let wanted = operand
-            .resolve(*date_order)
-            .or_else(|_| operand.resolve(None));
+            .resolve(*date_order, *short_years)
+            .or_else(|_| operand.resolve(None, *short_years));
         let outcome = wanted
             .map_err(|problem| wrong(&format!("{problem}; or write it like 2024-01-31")))
             .and_then(|wanted| Ok(row.timestamp(column, operand.has_date)?.cmp(&wanted)));
@@ -168,7 +173,7 @@ impl Condition {
         // For `=` and `!=`, a cell that is no date is simply unequal. And an ambiguous date can be compared
         // if the result is the same whether the day or the month comes first.
         match Timestamp::parse(row.cell(column).text)
-            .map(|found| found.equals_in_any_order(operand))
+            .map(|found| found.equals_in_any_order(operand, *short_years))
         {
             None | Some(Some(false)) => Ok(Greater),
             Some(Some(true)) => Ok(Equal),

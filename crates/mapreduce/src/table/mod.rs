@@ -14,7 +14,7 @@ pub(crate) mod group;
 pub(crate) mod join;
 mod key;
 pub(crate) mod names;
-mod notation;
+pub(crate) mod notation;
 mod nulls;
 pub(crate) mod output;
 pub(crate) mod plan;

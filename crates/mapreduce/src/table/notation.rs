@@ -1,6 +1,6 @@
 //! Numbers as people and spreadsheets write them: `1,234.5`, `1.234,5`, `1 234,5`, `(20)`, `20-`.
 //!
-//! `1,234` has two readings. It is read only if `--decimal` or other numbers of its file settle which.
+//! `1,234` has two readings, and so has `1.234`. They are read only if `--decimal` or the file settles which.
 
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
@@ -21,7 +21,10 @@ pub(crate) enum Notation {
     /// A point is the decimal mark, but nothing shows that commas group thousands.
     #[value(skip)]
     Plain,
-    /// The decimal mark is unknown even for `1.234`: the file has semicolons, or decimal commas elsewhere.
+    /// Like `Plain`, but `1.200` is ambiguous: beside `800`, a decimal would be written `1.2`.
+    #[value(skip)]
+    Unpadded,
+    /// The decimal mark is unknown even for `1.234`: the file's separator or another column suggests commas.
     #[value(skip)]
     Unknown,
 }
@@ -31,7 +34,11 @@ impl Notation {
     #[inline]
     pub(crate) fn read_short(self, text: &[u8]) -> Option<(i128, u32)> {
         let mark = if self == Self::Comma { b',' } else { b'.' };
-        Number::digits(text, mark).filter(|(_, scale)| self != Self::Unknown || *scale != 3)
+        Number::digits(text, mark).filter(|(_, scale)| *scale != 3 || !self.doubts_point(text))
+    }
+
+    fn doubts_point(self, text: &[u8]) -> bool {
+        self == Self::Unknown || self == Self::Unpadded && text.ends_with(b"0")
     }
 
     pub(crate) fn read(self, text: &[u8]) -> Result<Number> {
@@ -43,13 +50,13 @@ impl Notation {
                 return Ok(number);
             }
             (_, [Some(point), Some(comma)])
-                if point != comma && (self == Self::Unknown || text.contains(&b',')) =>
+                if point != comma && (self.doubts_point(text) || text.contains(&b',')) =>
             {
                 &format!(
                     "can mean {point} or {comma}: say --decimal point for the first, --decimal comma for the second"
                 )
             }
-            (Self::Plain | Self::Unknown, [Some(number), _]) => return Ok(number),
+            (Self::Plain | Self::Unpadded | Self::Unknown, [Some(number), _]) => return Ok(number),
             (_, [Some(_), _]) => {
                 "is a number only with --decimal point, but this input is read with a decimal comma"
             }
@@ -113,19 +120,25 @@ pub(crate) struct Evidence {
     point: bool,
     comma: bool,
     commas_group: bool,
+    /// A bit for each column with a number like `800`, and for each with one like `1.200`.
+    bare_columns: u64,
+    dotted_columns: u64,
     /// Whether any cell, also of a column that the job does not read, looks like `2,50`.
     comma_anywhere: bool,
 }
 
 impl Evidence {
-    pub(crate) fn add(&mut self, text: &[u8]) {
+    pub(crate) fn add(&mut self, column: usize, text: &[u8]) {
+        let bit = 1 << (column % 64);
         match readings(text) {
             [Some(_), None] => {
                 self.point = true;
                 self.commas_group |= text.contains(&b',');
             }
             [None, Some(_)] => self.comma = true,
-            _ => {}
+            [Some(_), Some(_)] if text.contains(&b'.') => self.dotted_columns |= bit,
+            [Some(_), Some(_)] => self.bare_columns |= bit,
+            [None, None] => {}
         }
     }
 
@@ -135,11 +148,17 @@ impl Evidence {
             Number::digits(text, b',').is_some_and(|(_, scale)| !matches!(scale, 0 | 3));
     }
 
-    pub(crate) fn notation(&self, has_semicolons: bool) -> Notation {
+    /// Returns the notation. `allows_commas` is true for the separators that go with decimal commas.
+    pub(crate) fn notation(&self, allows_commas: bool) -> Notation {
         match (self.point, self.comma) {
             (true, false) if self.commas_group => Notation::Point,
             (false, true) => Notation::Comma,
-            (false, false) if has_semicolons || self.comma_anywhere => Notation::Unknown,
+            (false, false) if allows_commas || self.comma_anywhere => Notation::Unknown,
+            (false, false)
+                if self.dotted_columns == 0 || self.dotted_columns & self.bare_columns != 0 =>
+            {
+                Notation::Unpadded
+            }
             _ => Notation::Plain,
         }
     }

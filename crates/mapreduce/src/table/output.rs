@@ -65,7 +65,7 @@ impl Writer {
             CellKind::JsonString => put_json(cell.text, cells),
             _ if cell.text.is_empty() => cells.extend_from_slice(b"null"),
             CellKind::JsonLiteral => cells.extend_from_slice(cell.text),
-            CellKind::Exact | CellKind::Unquoted => put_json(cell.text, cells),
+            CellKind::Exact | CellKind::Quoted | CellKind::Unquoted => put_json(cell.text, cells),
         }
     }
 
@@ -143,7 +143,7 @@ fn put_csv(text: &[u8], out: &mut Vec<u8>) {
             .iter()
             .any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\r' | b'\n'));
     out.extend(needs_quotes.then_some(b'"'));
-    out.extend(is_formula(text).then_some(b'\''));
+    out.extend(needs_apostrophe(text).then_some(b'\''));
     if !needs_quotes {
         return out.extend_from_slice(text);
     }
@@ -155,7 +155,10 @@ fn put_csv(text: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Returns true if a spreadsheet would run this cell as a formula, unless it is prefixed with an apostrophe.
-fn is_formula(text: &[u8]) -> bool {
+/// A reader removes one apostrophe from such a cell, so one that has apostrophes already needs another.
+pub(crate) fn needs_apostrophe(text: &[u8]) -> bool {
+    let apostrophes = text.iter().take_while(|byte| **byte == b'\'').count();
+    let text = &text[apostrophes..];
     match text.trim_ascii_start() {
         [b'=' | b'@', ..] => true,
         [b'+' | b'-', rest @ ..] => {

@@ -8,18 +8,17 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result, warn};
 use crate::host::Request;
 use crate::host::plan::{TASKS_PER_WORKER, files};
-use crate::input::csv;
 use crate::input::split::{self, Chunk, Split};
 use crate::job::Job;
 use crate::keys::moment::Moments;
 use crate::keys::url::is_url;
 use crate::shuffle::partition::Partitioner;
-use crate::table::dates::settle_order;
+use crate::table::dates::{ShortYears, settle_order};
 use crate::table::fields::{ID, NAMES_MAX};
 use crate::table::group::Grouping;
 use crate::table::output::OutputFormat;
 use crate::table::profile::Profile;
-use crate::table::query::{Operation, Query};
+use crate::table::query::{Operation, Query, listed};
 use crate::table::read::Syntax;
 use crate::table::row::{Column, Content};
 use crate::table::sample::{Extent, Sample, Sampler};
@@ -42,33 +41,20 @@ pub(crate) struct TableJob {
     pub(super) format: OutputFormat,
 }
 
-impl TableJob {
-    /// Returns the lowest [version of the rules for reading tables](crate::wire::TABLE_RULES) that a worker
-    /// must know to run this job.
-    pub(crate) fn rules_min(&self, splits: &[Split]) -> u32 {
-        let has_new_cells = self.tables.iter().flatten().any(|column| {
-            !column.nulls.is_empty() || matches!(column.content, Content::Dates | Content::Times)
-        });
-        let mut arguments = self.query.on.iter().chain(&self.query.conditions);
-        let has_quotes = arguments.any(|text| text.contains(['"', '\'']));
-        let chunks = splits.iter().flat_map(|split| &split.0);
-        let has_bare_quotes = chunks.flat_map(|chunk| &chunk.layout).any(
-            |layout| matches!(&layout.syntax, Syntax::Csv(shape) if csv::allows_bare_quotes(shape.separator)),
-        );
-        u32::from(has_new_cells || has_quotes || has_bare_quotes || self.query.skip_totals)
-    }
-}
-
 /// Plans a job on tables (`group` or `join`): fills in its columns, input splits and partitioner.
-pub(crate) fn plan(operation: Operation, request: &Request, job: &mut Job) -> Result<()> {
+pub(crate) fn plan(
+    operation: Operation,
+    request: &Request,
+    job: &mut Job,
+    moments: &mut Moments,
+) -> Result<()> {
     check_flags(request)?;
     let mut planner = Planner {
         request,
         job,
-        moments: Moments::default(),
+        moments,
     };
-    let planned = planner.plan(operation);
-    let (table, splits) = planned.inspect_err(|_| planner.moments.let_go())?;
+    let (table, splits) = planner.plan(operation)?;
     let chunks = splits.iter().flat_map(|split| &split.0);
     let is_small = chunks.map(|chunk| chunk.end - chunk.start).sum::<u64>() <= ONE_FILE_BYTES_MAX;
     let reducers = request
@@ -103,7 +89,7 @@ type Planned = (Vec<Vec<Column>>, Vec<Split>);
 struct Planner<'a> {
     request: &'a Request,
     job: &'a Job,
-    moments: Moments,
+    moments: &'a mut Moments,
 }
 
 impl<'a> Planner<'a> {
@@ -129,31 +115,39 @@ impl<'a> Planner<'a> {
     }
 
     fn group(&mut self) -> Result<Planned> {
-        let grouping = Grouping::new(&self.request.query)?;
+        let query = &self.request.query;
+        let (grouping, texts) = (Grouping::new(query)?, listed(&query.as_text)?);
         let mut columns = grouping.columns().to_vec();
         let numeric = grouping.numeric();
         let sampler = self.sampler(0, grouping.columns(), &numeric);
         let mut samples = self.sample(&sampler, &self.request.inputs)?;
         for (at, column) in columns.iter_mut().enumerate() {
             let profile = profile(&samples, at);
-            column.content = profile.content();
+            let is_text = names::position(&texts, &column.name).is_some();
+            column.content = if is_text {
+                Content::Text
+            } else {
+                profile.content()
+            };
             column.nulls.common = !grouping.is_only_key(at)
                 && (profile.is_mostly_digits() || grouping.parses(at, column.content));
             if grouping.compares_dates(at, column.content) {
                 column.date_order = settle_order(&sampler, &mut samples, at)?;
+                column.short_years = Some(ShortYears::new(query.years_from));
             }
-            if grouping.orders_texts(at, column.content) && profile.misleads_as_text() {
-                warn(&format!(
-                    "the column {:?} is compared as text, letter by letter: write numbers without units, \
-                     and dates like 2024-01-31",
+            if !is_text && grouping.orders_texts(at, column.content) && profile.misleads_as_text() {
+                return Err(Error::new(format!(
+                    "the column {0:?} would be compared letter by letter, though it seems to have numbers or \
+                     dates: write numbers without units and dates like 2024-01-31, name placeholders with \
+                     --null, or say --as-text {0:?}",
                     column.name
-                ));
+                )));
             }
         }
         if self.job.bad_records_max == 0 {
             let mut first = samples.iter().take(DRY_RUNS);
             first.try_for_each(|sample| {
-                sample.dry_run(&grouping, &columns, self.job.memory_bytes as usize)
+                sample.dry_run(&grouping, &columns, query, self.job.memory_bytes as usize)
             })?;
         }
         let splits = self.splits(samples, &columns);

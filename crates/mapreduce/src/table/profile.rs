@@ -13,6 +13,8 @@ pub(super) struct Profile {
     numbers: u64,
     /// The number of cells with digits and a leading zero, such as postal codes.
     codes: u64,
+    /// A bit for each length that a cell has, up to 63.
+    lengths: u64,
     dates: u64,
     times: u64,
     /// The number of cells that sort badly as text: amounts with units, and dates in unsupported forms.
@@ -26,6 +28,7 @@ impl Profile {
             return;
         }
         self.cells += 1;
+        self.lengths |= 1 << text.len().min(63);
         let has_early_digit = text.iter().take(4).any(u8::is_ascii_digit);
         if integer_part(text).is_some() {
             self.integers += 1;
@@ -58,6 +61,7 @@ impl Profile {
             integers: self.integers + other.integers,
             numbers: self.numbers + other.numbers,
             codes: self.codes + other.codes,
+            lengths: self.lengths | other.lengths,
             dates: self.dates + other.dates,
             times: self.times + other.times,
             misleading: self.misleading + other.misleading,
@@ -83,6 +87,11 @@ impl Profile {
 
     /// Returns true if sorting the column as text would probably surprise the user, as with numbers or dates.
     pub(super) fn misleads_as_text(self) -> bool {
-        self.numbers + self.dates + self.times > 0 || self.misleading * 2 > self.cells
+        // Codes of one length, such as postal codes, have the same order as text and as numbers.
+        let is_padded = self.codes > 0
+            && self.integers + self.codes == self.cells
+            && self.lengths.count_ones() == 1;
+        !is_padded
+            && (self.numbers + self.dates + self.times > 0 || self.misleading * 2 > self.cells)
     }
 }

@@ -50,22 +50,35 @@ pub(crate) struct Query {
     /// for more conditions
     #[arg(long = "where", value_name = "CONDITION")]
     pub(super) conditions: Vec<String>,
-    /// The decimal mark of the input's numbers [default: detected for each file]
+    /// The decimal mark of the input's numbers; sum, min, max and top-k accept only point [default: detected
+    /// for each file]
     #[arg(long, value_name = "MARK")]
-    pub(super) decimal: Option<Notation>,
+    pub(crate) decimal: Option<Notation>,
     /// The order of day, month and year in dates like 1/2/2024 [default: detected for each file]
     #[arg(long, value_name = "ORDER", ignore_case = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) date_order: Option<DateOrder>,
+    /// Read years of two digits as this year and the 99 after it [default: 1969, but refuse a future date]
+    #[arg(long, value_name = "YEAR", value_parser = clap::value_parser!(i32).range(1000..9900))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) years_from: Option<i32>,
     /// Read these texts as empty cells in every column, such as missing,-999. In columns of numbers, dates or
     /// times, NA, N/A, NULL, - and the like count as empty anyway, except in key columns
     #[arg(long = "null", value_name = "TEXTS", allow_hyphen_values = true)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     nulls: Vec<String>,
+    /// Compare these columns as text, letter by letter, even if they have numbers or dates
+    #[arg(long, value_name = "COLUMNS", num_args = 1..)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) as_text: Vec<String>,
     /// Leave out the rows of totals and subtotals in CSV files, and the footnotes at their ends
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skip_totals: bool,
+    /// Read rows that look like totals or footnotes as data, unless --skip-totals leaves them out
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) keep_totals: bool,
     /// Join the two inputs on these columns. Write LEFT=RIGHT where their names differ
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     pub(super) on: Vec<String>,
@@ -94,6 +107,7 @@ impl Query {
                 named: self.nulls.iter().flat_map(texts).collect(),
             },
             date_order: None,
+            short_years: None,
         }
     }
 
@@ -101,6 +115,7 @@ impl Query {
     /// `join`.
     pub(crate) fn check(&self, operation: Option<Operation>) -> Result<()> {
         let (group, join) = (Operation::Group, Operation::Join);
+        let reads_points = operation.is_none() && self.decimal == Some(Notation::Point);
         let flags = [
             ("--by", !self.by.is_empty(), group),
             ("--count", !self.count.is_empty(), group),
@@ -110,8 +125,10 @@ impl Query {
             ("--max", !self.max.is_empty(), group),
             ("--distinct", !self.distinct.is_empty(), group),
             ("--where", !self.conditions.is_empty(), group),
-            ("--decimal", self.decimal.is_some(), group),
+            ("--decimal", self.decimal.is_some() && !reads_points, group),
             ("--date-order", self.date_order.is_some(), group),
+            ("--years-from", self.years_from.is_some(), group),
+            ("--as-text", !self.as_text.is_empty(), group),
             ("--on", !self.on.is_empty(), join),
             ("--left", self.left, join),
         ];
@@ -125,6 +142,7 @@ impl Query {
             ("--output-format", self.output_format.is_some()),
             ("--null", !self.nulls.is_empty()),
             ("--skip-totals", self.skip_totals),
+            ("--keep-totals", self.keep_totals),
         ] {
             if is_given && operation.is_none() {
                 return Err(Error::new(format!(

@@ -1,26 +1,24 @@
 //! The rows of a piece of a table, read by the layout that the job has recorded for its input.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 
 use kvorum_base::crc::crc32c;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::input::cells::Cells;
+use crate::input::documents;
 use crate::input::format::{Cutter, Dialect, Format};
-use crate::input::read::{RecordOrigin, lines};
-use crate::input::rows::{Body, Rows};
+use crate::input::read::RecordOrigin;
+use crate::input::rows::Body;
 use crate::input::split::Chunk;
 use crate::keys;
 use crate::table::dates::DateOrder;
 use crate::table::fields::Fields;
 use crate::table::notation::Notation;
+use crate::table::query::Query;
 use crate::table::row::{Column, Row};
-use crate::table::totals::{self, Extra, may_be_label};
-
-/// For each kind of non-data row, such as totals: a warning about the first such row, and their count.
-type Extras = BTreeMap<&'static str, (String, u64)>;
+use crate::table::totals::{Totals, may_be_label};
 
 /// The format of one input of a table: its syntax, encoding, number notation and column positions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -55,8 +53,6 @@ pub(super) struct CsvShape {
     /// The first column name in the header row, and the [`checksum`] of all its names. They identify repeated
     /// header rows, which occur in files that were concatenated with `cat`.
     pub(super) header: Option<(String, u32)>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) skips_totals: bool,
 }
 
 pub(super) fn checksum(names: &[String]) -> u32 {
@@ -78,48 +74,13 @@ impl CsvShape {
             && !may_be_label(cells.get(1).text)
     }
 
-    /// Returns false for an empty row, a repeated header, and a row that `--skip-totals` leaves out.
+    /// Returns true for an empty row and for a repeated header.
     #[cold]
-    fn is_data(&self, rows: &Rows, source: &str, extras: &mut Extras) -> Result<bool> {
-        let cells = rows.cells()?;
+    fn is_filler(&self, cells: Cells<'_>) -> bool {
         let is_header = |(name, sum): &(String, u32)| {
             cells.get(0).text == name.as_bytes() && checksum(&cells.to_strings()) == *sum
         };
-        if cells.is_blank() || self.header.as_ref().is_some_and(is_header) {
-            return Ok(false);
-        }
-        let Some(extra) = totals::classify(rows, cells, self.width) else {
-            return self.check_width(cells).map(|()| true);
-        };
-        let what = match extra {
-            Extra::ClearTotal | Extra::LikelyTotal => "a row of totals",
-            Extra::NameOrTotal => "either data or a row of totals",
-            Extra::Footnote => "a footnote",
-        };
-        let outcome = if extra == Extra::NameOrTotal {
-            self.check_width(cells)?;
-            "counts as data: if it is a total, remove it or leave it out with --where"
-        } else if self.skips_totals {
-            "is left out"
-        } else if extra == Extra::ClearTotal {
-            return Err(Error::bad_record(
-                "the last row looks like a row of totals: leave it out with --skip-totals, or move it up if it \
-                 is data",
-            ));
-        } else {
-            self.check_width(cells).map_err(|error| {
-                Error::bad_record(format!(
-                    "{error}; it looks like {what}, which --skip-totals leaves out"
-                ))
-            })?;
-            "counts like any other row: --skip-totals leaves it out"
-        };
-        let (_, count) = extras.entry(what).or_insert_with(|| {
-            let origin = rows.origin(source);
-            (format!("{origin} looks like {what}, and {outcome}"), 0)
-        });
-        *count += 1;
-        Ok(!self.skips_totals || extra == Extra::NameOrTotal)
+        cells.is_blank() || self.header.as_ref().is_some_and(is_header)
     }
 
     fn check_width(&self, cells: Cells<'_>) -> Result<()> {
@@ -142,6 +103,9 @@ impl CsvShape {
 pub(crate) trait Visitor {
     fn row(&mut self, row: &Row<'_>) -> Result<()>;
 
+    /// Returns false if `--where` leaves the row out, so that it does not matter whether it is a total.
+    fn wants(&self, row: &Row<'_>) -> bool;
+
     /// Called if a row cannot be read, or [`Visitor::row`] has failed. Returning an error ends the reading.
     fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()>;
 }
@@ -151,31 +115,26 @@ pub(crate) struct TableReader<'a> {
     pub(super) fields: Fields<'a>,
     /// For each column, the first placeholder such as `NA` or `NULL` that was read as an empty cell.
     placeholders: Vec<OnceCell<String>>,
-    extras: Extras,
+    totals: Totals,
     memory_bytes: usize,
 }
 
 impl<'a> TableReader<'a> {
-    pub(crate) fn new(columns: &'a [Column], memory_bytes: usize) -> Self {
+    pub(crate) fn new(columns: &'a [Column], query: &Query, memory_bytes: usize) -> Self {
         Self {
             columns,
             fields: Fields::new(columns),
             placeholders: vec![OnceCell::new(); columns.len()],
-            extras: Extras::new(),
+            totals: Totals::new(query),
             memory_bytes,
         }
     }
 
-    /// Returns one warning for each kind of unusual cell or row that was read so far.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let extras = self.extras.values().map(|(first, count)| match *count {
-            1 => first.clone(),
-            _ => format!("{first} ({count} such rows in this task)"),
-        });
+    /// Returns notes on the cells and rows that were left out so far.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         self.note_on_placeholders()
             .into_iter()
-            .chain(extras)
-            .collect()
+            .chain(self.totals.note())
     }
 
     /// Returns a note for the user if texts such as `NA`, though not listed in `--null`, were read as empty.
@@ -204,28 +163,10 @@ impl<'a> TableReader<'a> {
         };
         let (columns, fields, placeholders) = (self.columns, &mut self.fields, &self.placeholders);
         match &layout.syntax {
-            Syntax::Csv(shape) => {
-                let source = chunk.name();
-                let body = Body {
-                    dialect: &dialect,
-                    separator: shape.separator,
-                    start: shape.body,
-                };
-                body.read(chunk, self.memory_bytes, |rows| {
-                    let visited = rows.cells().and_then(|cells| {
-                        if (rows.is_near_end() || !shape.is_ordinary(cells))
-                            && !shape.is_data(rows, &source, &mut self.extras)?
-                        {
-                            return Ok(());
-                        }
-                        visitor.row(&layout.row(columns, placeholders, cells))
-                    });
-                    visited.or_else(|error| visitor.failed(&rows.origin(&source), error))
-                })
-            }
+            Syntax::Csv(shape) => self.read_csv(chunk, layout, shape, &dialect, visitor),
             Syntax::Json => {
                 let mut cutter = Cutter::new(Format::Lines, dialect, &[].into());
-                lines(
+                documents::read(
                     chunk,
                     self.memory_bytes,
                     &mut cutter,
@@ -258,6 +199,39 @@ impl<'a> TableReader<'a> {
                 Ok(bytes)
             }
         }
+    }
+
+    fn read_csv(
+        &mut self,
+        chunk: &Chunk,
+        layout: &Layout,
+        shape: &CsvShape,
+        dialect: &Dialect,
+        visitor: &mut impl Visitor,
+    ) -> Result<u64> {
+        let source = chunk.name();
+        let body = Body {
+            dialect,
+            separator: shape.separator,
+            start: shape.body,
+        };
+        body.read(chunk, self.memory_bytes, |rows| {
+            let visited = rows.cells().and_then(|cells| {
+                let row = layout.row(self.columns, &self.placeholders, cells);
+                if rows.is_near_end() || !shape.is_ordinary(cells) {
+                    if shape.is_filler(cells) {
+                        return Ok(());
+                    }
+                    match self.totals.is_data(rows, &source, shape.width) {
+                        Ok(true) => shape.check_width(cells)?,
+                        Err(doubt) if visitor.wants(&row) => return Err(doubt),
+                        _ => return Ok(()),
+                    }
+                }
+                visitor.row(&row)
+            });
+            visited.or_else(|error| visitor.failed(&rows.origin(&source), error))
+        })
     }
 }
 

@@ -9,8 +9,9 @@ use unicode_normalization::UnicodeNormalization;
 use crate::error::{Error, Result, excerpt};
 use crate::function::Emit;
 use crate::input::cells::{Cell, CellKind, Cells};
+use crate::input::decode;
 use crate::number::Number;
-use crate::table::dates::{DateOrder, Timestamp};
+use crate::table::dates::{DateOrder, ShortYears, Timestamp};
 use crate::table::key::{KEY_SEPARATOR, is_ascii};
 use crate::table::notation::Notation;
 use crate::table::nulls::{Nulls, is_common_placeholder};
@@ -43,6 +44,8 @@ pub(crate) struct Column {
     /// The order of day, month and year that all inputs share. A date in `--where` is read in this order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) date_order: Option<DateOrder>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) short_years: Option<ShortYears>,
 }
 
 impl AsRef<str> for Column {
@@ -55,6 +58,11 @@ impl AsRef<str> for Column {
 pub(crate) trait RowMap {
     /// Maps one row. A row that is a bad record must leave no trace in the output.
     fn map(&mut self, row: &Row<'_>, out: &mut Emit<'_>) -> Result<()>;
+
+    /// Returns false if `--where` leaves the row out.
+    fn wants(&self, _: &Row<'_>) -> bool {
+        true
+    }
 
     fn finish(&mut self, _: &mut Emit<'_>) -> Result<()> {
         Ok(())
@@ -104,14 +112,7 @@ impl<'a> Row<'a> {
     }
 
     pub(super) fn utf8(&self, column: usize) -> Result<&'a str> {
-        let text = self.cell(column).text;
-        str::from_utf8(text).map_err(|_| {
-            let advice = "name the encoding of a file, such as --encoding windows-1252";
-            self.bad_cell(
-                column,
-                format_args!("{} is not UTF-8: {advice}", excerpt(text)),
-            )
-        })
+        decode::utf8(self.cell(column).text).map_err(|error| self.bad_cell(column, error))
     }
 
     /// Returns a cell's text in Unicode NFC, so that texts that look the same are equal.
@@ -161,8 +162,9 @@ impl<'a> Row<'a> {
         Some(text)
     }
 
+    /// Appends a cell to a key. Groups, joins and `--distinct` all compare cells in this form.
     #[inline]
-    fn put_key(&self, column: usize, key: &mut Vec<u8>) -> Result<()> {
+    pub(super) fn put_key(&self, column: usize, key: &mut Vec<u8>) -> Result<()> {
         if let Some(text) = self.plain_key(column) {
             key.extend_from_slice(text);
         } else if let Cell {
@@ -176,18 +178,6 @@ impl<'a> Row<'a> {
             key.extend_from_slice(&self.text(column)?);
         }
         Ok(())
-    }
-
-    /// Appends a cell for `--distinct`. Like `put_key`, but normalises numbers, so that `1.50` equals `1.5`.
-    pub(super) fn put_value(&self, column: usize, key: &mut Vec<u8>) -> Result<()> {
-        if self.columns[column].content == Content::Numbers
-            && !has_leading_zero(self.cell(column).text)
-            && let Ok(Some(number)) = self.number(column)
-        {
-            key.extend_from_slice(number.to_string().as_bytes());
-            return Ok(());
-        }
-        self.put_key(column, key)
     }
 
     /// Parses a cell as a number; `None` for an empty cell.
@@ -213,7 +203,10 @@ impl<'a> Row<'a> {
     pub(super) fn timestamp(&self, column: usize, is_date: bool) -> Result<i128> {
         let text = self.cell(column).text;
         let read = match Timestamp::parse(text).filter(|found| found.has_date == is_date) {
-            Some(found) => found.resolve(self.date_orders.get(column).copied().flatten()),
+            Some(found) => found.resolve(
+                self.date_orders.get(column).copied().flatten(),
+                self.columns[column].short_years,
+            ),
             None => Err(format!(
                 "is not a {}: name it with --null if it means no value, or leave out such rows with --where, \
                  --skip-totals or --skip-bad N",
@@ -229,6 +222,9 @@ impl<'a> Row<'a> {
 
     #[cold]
     fn bad_cell(&self, column: usize, problem: impl std::fmt::Display) -> Error {
+        // Any other problem of a cell that is not UTF-8 is likely to follow from that.
+        let fault = decode::utf8(self.cell(column).text).err();
+        let problem = fault.map_or_else(|| problem.to_string(), |fault| fault.to_string());
         Error::bad_record(format!(
             "in the column {:?}, {problem}",
             self.columns[column].name
@@ -236,13 +232,14 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Returns the `12` of `12` and of `12.00`; `None` for `12.5`, `012` and other texts.
+/// Returns the `12` of `12` and of `12.00`; `None` for `12.5`, `012`, the ambiguous `12.000` and others.
 pub(super) fn integer_part(text: &[u8]) -> Option<&[u8]> {
     let point = text.iter().position(|byte| *byte == b'.');
     let (whole, fraction) = text.split_at(point.unwrap_or(text.len()));
     let digits = whole.strip_prefix(b"-").unwrap_or(whole);
     let is_integer = matches!(digits, [b'0'] | [b'1'..=b'9', ..])
         && digits.iter().all(u8::is_ascii_digit)
+        && fraction != b".000"
         && fraction.iter().skip(1).all(|byte| *byte == b'0');
     is_integer.then_some(whole)
 }

@@ -8,7 +8,7 @@ use crate::input::split::Chunk;
 use crate::job::Job;
 use crate::keys::url::is_url;
 use crate::table::dates::Timestamp;
-use crate::table::detect::{Detected, FRONT_BYTES, detect};
+use crate::table::detect::{FRONT_BYTES, detect};
 use crate::table::fields::KEY;
 use crate::table::group::Grouping;
 use crate::table::names;
@@ -46,10 +46,11 @@ impl Sample {
         &self,
         grouping: &Grouping,
         columns: &[Column],
+        query: &Query,
         memory_bytes: usize,
     ) -> Result<()> {
         let mut run = DryRun { grouping, rows: 0 };
-        match TableReader::new(columns, memory_bytes).read(
+        match TableReader::new(columns, query, memory_bytes).read(
             &self.chunk.front(FRONT_BYTES),
             &self.layout,
             &mut run,
@@ -91,29 +92,18 @@ pub(super) struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    pub(super) fn take(&self, mut chunk: Chunk) -> Result<Sample> {
-        let Detected {
-            mut syntax,
-            encoding,
-            names,
-        } = if is_url(&chunk.path) {
-            Detected {
-                syntax: Syntax::Keys,
-                encoding: None,
-                names: vec![KEY.to_owned()],
-            }
+    pub(super) fn take(&self, chunk: Chunk) -> Result<Sample> {
+        let (syntax, names) = if is_url(&chunk.path) {
+            (Syntax::Keys, vec![KEY.to_owned()])
         } else {
-            detect(&mut chunk, &self.job.dialect, self.wanted)?
+            detect(&chunk, &self.job.dialect, self.wanted)?
         };
-        if let Syntax::Csv(shape) = &mut syntax {
-            shape.skips_totals = self.query.skip_totals;
-        }
         let mut sample = Sample {
             chunk,
             layout: Layout {
                 table: self.table,
                 syntax,
-                encoding,
+                encoding: self.job.dialect.encoding.clone(),
                 notation: Notation::Plain,
                 positions: Vec::new(),
                 date_orders: Vec::new(),
@@ -130,7 +120,7 @@ impl Sampler<'_> {
     }
 
     pub(super) fn read(&self, sample: &mut Sample, extent: Extent) -> Result<()> {
-        let mut reader = TableReader::new(self.wanted, self.job.memory_bytes as usize);
+        let mut reader = TableReader::new(self.wanted, self.query, self.job.memory_bytes as usize);
         reader.fields.names = Some(std::mem::take(&mut sample.names));
         let mut tally = Tally {
             sampler: self,
@@ -151,7 +141,7 @@ impl Sampler<'_> {
             Err(error) => return Err(error),
         }
         sample.layout.notation = self.query.decimal.unwrap_or(match &sample.layout.syntax {
-            Syntax::Csv(shape) => tally.evidence.notation(shape.separator == b';'),
+            Syntax::Csv(shape) => tally.evidence.notation(shape.separator != b','),
             Syntax::Json => tally.evidence.notation(false),
             // If the input is keys of the store, do not guess between decimal point and comma: each task gets
             // a random share of the keys, and could guess differently.
@@ -185,7 +175,7 @@ impl Visitor for Tally<'_> {
             if !text.is_empty() && profile.cells < ROWS {
                 profile.add(text);
                 if self.sampler.numeric.contains(&column) {
-                    self.evidence.add(text);
+                    self.evidence.add(column, text);
                 }
             } else if self.extent == Extent::DateOrder(column)
                 && let Some(date) = Timestamp::parse(text)
@@ -214,6 +204,11 @@ impl Visitor for Tally<'_> {
             }
             Extent::Column(_) | Extent::DateOrder(_) | Extent::All => Ok(()),
         }
+    }
+
+    fn wants(&self, _: &Row<'_>) -> bool {
+        // Conditions cannot be evaluated before the columns' content is known.
+        self.sampler.query.conditions.is_empty()
     }
 
     fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()> {
@@ -246,6 +241,10 @@ impl Visitor for DryRun<'_> {
             return Err(Error::Abandoned);
         }
         self.grouping.compute(row, &mut Vec::new()).map(drop)
+    }
+
+    fn wants(&self, row: &Row<'_>) -> bool {
+        self.grouping.wants(row)
     }
 
     fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()> {

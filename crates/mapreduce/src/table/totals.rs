@@ -1,24 +1,14 @@
 //! Rows of a report that are not data: totals, subtotals and footnotes.
 //!
 //! A row is judged by its own cells and by the rows after it, never by earlier rows. So the result does not
-//! depend on where a file is split.
+//! depend on where a file is split. Data can look like any of them, so only a flag settles such a row.
 
+use crate::error::{Error, Result};
 use crate::input::cells::Cells;
 use crate::input::rows::Rows;
-use crate::table::notation::readings;
 use crate::table::nulls::is_common_placeholder;
+use crate::table::query::Query;
 
-/// A table's last row is almost surely a row of totals if it has one of these labels and an empty cell.
-const CLEAR_LABELS: [&str; 8] = [
-    "total",
-    "totals",
-    "grand total",
-    "sum",
-    "summe",
-    "gesamt",
-    "totale",
-    "totaal",
-];
 /// The words that mark a row as a total if they begin or end its label.
 const LABEL_WORDS: [&str; 25] = [
     "total",
@@ -88,14 +78,59 @@ const SENTENCE_WORDS: usize = 5;
 
 /// Why a row does not look like data.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Extra {
-    /// Surely a total: the row has a label like `Total`, numbers and an empty cell. Only footnotes follow.
-    ClearTotal,
-    /// Probably a row of totals, but it could also be a data row for a company named Total.
-    LikelyTotal,
-    /// The label has other words too, as in `Oslo Total` or `Dim Sum`, so it may be a name. The row is kept.
+enum Extra {
+    Total,
+    /// The label has other words too, as in `Oslo Total` or `Dim Sum`. Even `--skip-totals` leaves it open.
     NameOrTotal,
     Footnote,
+}
+
+/// Applies `--skip-totals` and `--keep-totals` to the rows of CSV files.
+pub(super) struct Totals {
+    skips: bool,
+    keeps: bool,
+    /// The position of the first row that was left out, and the number of such rows.
+    skipped: Option<(String, u64)>,
+}
+
+impl Totals {
+    pub(super) fn new(query: &Query) -> Self {
+        Self {
+            skips: query.skip_totals,
+            keeps: query.keep_totals,
+            skipped: None,
+        }
+    }
+
+    /// Returns false if the current row is left out. `width` is the table's number of columns.
+    ///
+    /// # Errors
+    /// If the row looks like a total or a footnote, and no flag says what to do with it.
+    #[cold]
+    pub(super) fn is_data(&mut self, rows: &Rows, source: &str, width: usize) -> Result<bool> {
+        let what = match classify(rows, rows.cells()?, width) {
+            Some(Extra::Total | Extra::Footnote) if self.skips => {
+                let first = || (rows.origin(source).to_string(), 0);
+                self.skipped.get_or_insert_with(first).1 += 1;
+                return Ok(false);
+            }
+            None => return Ok(true),
+            Some(_) if self.keeps => return Ok(true),
+            Some(Extra::Total) => "a row of totals: --skip-totals leaves",
+            Some(Extra::Footnote) => "a footnote: --skip-totals leaves",
+            Some(Extra::NameOrTotal) => "a name or a total: --where or --skip-bad N leaves",
+        };
+        Err(Error::bad_record(format!(
+            "this looks like {what} such rows out, and --keep-totals reads them as data"
+        )))
+    }
+
+    pub(super) fn note(&self) -> Option<String> {
+        let (first, count) = self.skipped.as_ref()?;
+        Some(format!(
+            "{first} is left out as a total or a footnote ({count} in this task)"
+        ))
+    }
 }
 
 /// A fast pre-check for a total's label: false for nearly every other text, and cheap enough for every row.
@@ -128,26 +163,21 @@ pub(super) fn may_be_label(text: &[u8]) -> bool {
 }
 
 /// Returns whether the current row looks like a total or a footnote; `None` for data. `width` counts columns.
-pub(super) fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
+fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
+    let is_last = || rows.ends_with_only(|next| filled(next).count() < 2 || is_note(next, width));
+    let has_amount = || filled(cells).any(is_amount);
     if width < 2 {
-        return None;
+        None
+    } else if is_total(cells, is_bare_label)
+        || filled(cells).next().is_some_and(is_bare_label) && has_amount() && is_last()
+    {
+        Some(Extra::Total)
+    } else if rows.is_near_end() && is_note(cells, width) && is_last() {
+        Some(Extra::Footnote)
+    } else {
+        (is_total(cells, is_label) || filled(cells).any(is_bare_label) && has_amount() && is_last())
+            .then_some(Extra::NameOrTotal)
     }
-    let only_notes_follow =
-        || rows.ends_with_only(|next| filled(next).count() < 2 || is_note(next, width));
-    if is_total(cells, is_bare_label) {
-        let is_clear = has_clear_label(cells)
-            && filled(cells).count() < width
-            && rows.ends_with_only(|next| next.is_blank() || is_note(next, width));
-        return Some(if is_clear {
-            Extra::ClearTotal
-        } else {
-            Extra::LikelyTotal
-        });
-    }
-    if rows.is_near_end() && is_note(cells, width) && only_notes_follow() {
-        return Some(Extra::Footnote);
-    }
-    is_total(cells, is_label).then_some(Extra::NameOrTotal)
 }
 
 fn filled(cells: Cells<'_>) -> impl Iterator<Item = &[u8]> {
@@ -207,13 +237,6 @@ fn is_amount(text: &[u8]) -> bool {
             .filter(|byte| byte.is_ascii_alphabetic())
             .count()
             <= 3
-}
-
-fn has_clear_label(cells: Cells<'_>) -> bool {
-    let mut texts = filled(cells);
-    let label = lower_case(texts.next().unwrap_or_default());
-    CLEAR_LABELS.contains(&label.trim_end_matches([':', ' ']))
-        && texts.all(|text| readings(text) != [None, None])
 }
 
 /// Returns true if a row is a footnote. A row that holds only a name, padded with empty cells, is not one.

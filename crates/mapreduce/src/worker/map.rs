@@ -17,11 +17,6 @@ use crate::streaming::Child;
 use crate::streaming::search::{Culprit, Search, Suspect};
 use crate::worker::task::Task;
 
-/// In text input, UTF-8 validity is checked for this many bytes at the start of a file, and then for one line
-/// in `CHECKED_EVERY`. Checking every line would slow the fastest jobs down.
-const CHECKED_BYTES: u64 = 16 << 10;
-const CHECKED_EVERY: u64 = 64;
-
 impl Task<'_> {
     /// Runs a map task. Its sorted output file is complete when this returns.
     pub(crate) fn map(&self, split: &Split) -> Result<Counters> {
@@ -72,12 +67,12 @@ impl Task<'_> {
     }
 
     fn read(&self, split: &Split, each: &mut EachRecord<'_>) -> Result<u64> {
-        records(
-            split,
-            &mut self.job.cutter(),
-            self.job.memory_bytes as usize,
-            each,
-        )
+        let mut cutter = self.job.cutter();
+        if let Program::App(name) = &self.job.program {
+            cutter.needs_text =
+                !cutter.dialect.is_bytes() && (self.app(name)?.needs_text)(&self.setup());
+        }
+        records(split, &mut cutter, self.job.memory_bytes as usize, each)
     }
 
     /// Maps the records of a split, except the `culprits` on which the command is known to fail.
@@ -91,17 +86,10 @@ impl Task<'_> {
         let skips_nulls = matches!(&job.program, Program::App(name) if self.app(name)?.skips_nulls);
         let nulls = skips_nulls.then(|| job.cutter());
         self.with_map_output(|out, skipped| {
-            let (mut seen, mut checks_text) = (0, !job.dialect.is_bytes() && !split.reads_keys());
+            let mut seen = 0;
             let bytes = self.read(split, &mut |place, record| {
                 self.pulse.advance(1)?;
                 seen += 1;
-                if checks_text
-                    && (seen % CHECKED_EVERY == 0
-                        || place.offset < CHECKED_BYTES
-                        || !matches!(job.format, Format::Lines))
-                {
-                    checks_text = self.is_text(place);
-                }
                 let mapped = match culprits {
                     [culprit, rest @ ..] if culprit.number == seen => {
                         culprits = rest;
@@ -156,18 +144,6 @@ impl Task<'_> {
             self.maybe_send(&skipped.path)?;
         }
         Ok(counters)
-    }
-
-    /// Returns true if a record is UTF-8 text. If not, the user is warned.
-    fn is_text(&self, place: &RecordOrigin<'_>) -> bool {
-        let is_text = str::from_utf8(place.text).is_ok() && !place.text.contains(&0);
-        if !is_text {
-            self.pulse.log().warn(&format!(
-                "{place} is not UTF-8 text, and is read as it is: name its encoding, such as \
-                 --encoding windows-1252, or say --encoding bytes"
-            ));
-        }
-        is_text
     }
 }
 

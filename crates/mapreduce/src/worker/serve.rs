@@ -162,7 +162,6 @@ pub(crate) fn join(stream: Stream, place: &str) -> Result<Option<Joined>> {
     let mut writer = stream.try_clone().map_err(what())?;
     let hello = ToCoordinator::Hello {
         version: wire::VERSION,
-        table_rules: wire::TABLE_RULES,
         pid: std::process::id(),
         place: place.to_owned(),
     };

@@ -11,7 +11,7 @@ use crate::table::join::{JoinMap, JoinReduce};
 use crate::table::plan::TableJob;
 use crate::table::query::Operation;
 use crate::table::read::{Layout, TableReader, Visitor};
-use crate::table::row::{Column, Row, RowMap};
+use crate::table::row::{Row, RowMap};
 use crate::worker::map::Skipped;
 use crate::worker::pulse::Pulse;
 use crate::worker::task::Task;
@@ -24,7 +24,11 @@ impl Task<'_> {
             .map(layout_of)
             .transpose()?
             .map_or(0, |layout| layout.table);
-        let columns = &job.tables[table];
+        let reader = TableReader::new(
+            &job.tables[table],
+            &job.query,
+            self.job.memory_bytes as usize,
+        );
         match job.operation {
             Operation::Group => {
                 let map = GroupMap::new(
@@ -32,19 +36,18 @@ impl Task<'_> {
                     self.job.partitioner.count(),
                     self.job.memory_bytes as usize,
                 )?;
-                self.map_rows(split, columns, map)
+                self.map_rows(split, reader, map)
             }
-            Operation::Join => self.map_rows(split, columns, JoinMap::new(job, table)?),
+            Operation::Join => self.map_rows(split, reader, JoinMap::new(job, table)?),
         }
     }
 
     fn map_rows(
         &self,
         split: &Split,
-        columns: &[Column],
+        mut reader: TableReader<'_>,
         mut map: impl RowMap,
     ) -> Result<Counters> {
-        let mut reader = TableReader::new(columns, self.job.memory_bytes as usize);
         self.with_map_output(|out, skipped| {
             let (mut rows, mut bytes) = (0, 0);
             for chunk in &split.0 {
@@ -103,6 +106,10 @@ impl<M: RowMap> Visitor for Mapper<'_, '_, M> {
         self.map.map(row, self.out)?;
         self.rows += 1;
         self.pulse.advance(1)
+    }
+
+    fn wants(&self, row: &Row<'_>) -> bool {
+        self.map.wants(row)
     }
 
     fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {

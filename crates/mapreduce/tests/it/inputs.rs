@@ -75,17 +75,13 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
     let place = TestDirectory::new();
     let clean = "café\t1.5\nfig\t3\ncafé\t2\n";
     let windows = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
-    let ways: [(Vec<u8>, &str); 10] = [
+    let ways: [(Vec<u8>, &str); 9] = [
         (clean.into(), ""),
         (windows.clone().into(), ""),
         (utf16(&windows, u16::to_le_bytes), ""),
-        (utf16(clean, u16::to_be_bytes), ""),
+        (utf16(clean, u16::to_be_bytes), "--encoding utf-16be"),
         (clean.replace('\n', "\r").into(), ""),
         (clean.replace('\n', "\n\n\t\n").into(), ""),
-        (
-            b"caf\xe9\t1.5\nfig\t3\ncaf\xe9\t2".into(),
-            "--encoding windows-1252",
-        ),
         (
             format!("Sales\n\nname\tprice\n{clean}").into(),
             "--header 3",
@@ -105,19 +101,19 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
             let found = place.result(&format!("--app {app} --split-size 9 {flags}"), &[]);
             assert_eq!(found, expected, "{bytes:?}");
             if let Some((flag, _)) = flags.split_once(' ') {
-                let said = place.attempt(&format!("--app {app}"), &[]);
-                assert_says(&String::from_utf8_lossy(&said.stderr), &[flag]);
-                let only_warns = flag == "--encoding" || (app, flag) == ("count", "--separator");
-                assert_eq!(said.status.success(), only_warns);
+                assert_says(&place.error("--app", &[app]), &[flag]);
             }
         }
     }
     place.file("in", b"Sales\nname\tprice\n\"a\"\t1\nb\t2\n");
-    let said = place.attempt("--app count --header", &[]).stderr;
     assert_says(
-        &String::from_utf8_lossy(&said),
-        &["--header 2", "--separator tab"],
+        &place.error("--app count --header", &[]),
+        &["--separator tab"],
     );
+    let said = place
+        .attempt("--app count --header --separator tab", &[])
+        .stderr;
+    assert_says(&String::from_utf8_lossy(&said), &["--header 2"]);
     place.file("in", windows.as_bytes());
     assert_eq!(
         place
@@ -133,7 +129,13 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
 #[test]
 fn folders_and_patterns_yield_each_file_with_data_once() {
     let place = TestDirectory::new();
-    for name in ["in/a", "in/.a.swp", "in/_SUCCESS", "in/_old/a"] {
+    for name in [
+        "in/a",
+        "in/.a.swp",
+        "in/_SUCCESS",
+        "in/_temporary/a",
+        "in/.git/a",
+    ] {
         place.file(name, b"word\n");
     }
     fs::write(
@@ -160,7 +162,7 @@ fn folders_and_patterns_yield_each_file_with_data_once() {
         assert_eq!(found, ["word\t2 in/a,in/caf\\xE9"], "{input}");
     }
     assert_eq!(
-        place.result("--app indexer --input in/.*", &[]),
+        place.result("--app indexer --input in/.*p", &[]),
         ["word\t1 in/.a.swp"]
     );
     let said = place.attempt("--app wc", &[]).stderr;
@@ -218,26 +220,186 @@ fn no_column_is_lost_and_no_title_is_counted() {
 }
 
 #[test]
-fn a_guess_is_at_most_a_warning() {
+fn count_stops_only_at_what_looks_like_a_table() {
     let place = TestDirectory::new();
-    let check = |content: &str, keys: usize, warning: &str| {
+    let check = |content: &str, keys: usize| {
         place.file("in/a", content.as_bytes());
         let said = place.attempt("--app count --input in/*", &[]);
-        assert!(said.status.success(), "{said:?}");
-        assert_eq!(said.stderr.is_empty(), warning.is_empty(), "{said:?}");
-        assert_says(&String::from_utf8_lossy(&said.stderr), &[warning]);
+        assert!(said.status.success() && said.stderr.is_empty(), "{said:?}");
         assert_eq!(place.lines("out").len(), keys, "{content}");
     };
     place.file("in/_SUCCESS", b"{}");
-    check("{\"a\":[1,2,3]}\n", 1, "");
-    check("Berlin, 10115\n", 1, "--separator ','");
+    check("{\"a\":[1,2,3]}\n", 1);
     for missing in ["-", "NA", "null", "\\N"] {
-        check(&format!("a\t{missing}\nb\t1\nc\t2"), 3, "");
+        check(&format!("a\t{missing}\nb\t1\nc\t2"), 3);
     }
-    check("ORCL\t1\n\x1a", 2, "");
-    check("a\0b\0c\0", 1, "in/a is read as UTF-16");
-    place.file("in/__init__.py", b"b\n");
-    check("a\n", 1, "leaves out in/__init__.py:");
+    check("ORCL\t1\n\x1a", 2);
+    place.file("in/a", b"Berlin, 10115\n");
+    assert_says(
+        &place.error("--app count", &[]),
+        &["--separator ','", "--format kv"],
+    );
+    assert_eq!(
+        place.result("--app count --format kv", &[]),
+        ["Berlin, 10115\t1"]
+    );
+}
+
+#[test]
+fn only_known_markers_are_left_out_of_a_folder() {
+    let place = TestDirectory::new();
+    for name in [
+        "orders.csv",
+        "_late_orders.csv",
+        "_2024/orders.csv",
+        "_SUCCESS",
+        "._orders.csv",
+        "~$orders.xlsx",
+    ] {
+        place.file(&format!("in/{name}"), b"n\n1\n");
+    }
+    let url = format!("file://{}", place.path("in").display());
+    let sum = |input: &str| {
+        place
+            .result("--app group --sum n --input", &[input])
+            .remove(0)
+    };
+    for input in ["in", "in/*", "in/**/*.csv", &url, &format!("{url}/*")] {
+        assert_eq!(sum(input), "3", "{input}");
+    }
+    place.file("in/.late.csv", b"n\n1\n");
+    for input in ["in", &url] {
+        assert_says(
+            &place.error("--app wc --input", &[input]),
+            &[".late.csv", "--input"],
+        );
+    }
+    assert_eq!([sum("in/*"), sum("in/.l*")], ["3", "1"]);
+}
+
+#[test]
+fn text_that_is_not_utf8_stops_a_job_that_reads_it() {
+    let place = TestDirectory::new();
+    // The line comes after all that a job samples, and after its first read.
+    let before = "Pecs,2\n".repeat(200_000);
+    place.file(
+        "in",
+        &[b"city,n\n", before.as_bytes(), b"Gy\xf5r,1\n"].concat(),
+    );
+    for (flags, line) in [
+        ("--app group --by city --sum n", "Győr,1"),
+        ("--app wc", "Győr\t1"),
+        ("--app wc --separator , --param value=1", "Győr\t1"),
+        ("--app indexer", "Győr\t1 in"),
+        ("--app grep --param pattern=Gy.r", "in:000001400007\tGyőr,1"),
+        ("--app grep --param pattern=ő", "in:000001400007\tGyőr,1"),
+    ] {
+        let flags = format!("{flags} --split-size 9M");
+        assert_says(
+            &place.error(&flags, &[]),
+            &["in, line 200002", "--encoding"],
+        );
+        assert!(
+            place
+                .result(&flags, &["--encoding", "cp1250"])
+                .contains(&line.to_owned()),
+            "{flags}"
+        );
+    }
+    for (text, flags) in [
+        (&b"M\xfcller\n"[..], "--app wc --format whole"),
+        (b"k,Gr\xf6\xdfe\n1,2\n", "--app join --on k --input in in"),
+        (b"n\n1\xa0234\n", "--app group --sum n"),
+        (b"{\"k\":\"M\xfcller\"}", "--app group --by k"),
+        (
+            b"[{\"k\":\"M\xfcller\"}]",
+            "--app count --format json --param key=k",
+        ),
+    ] {
+        place.file("in", text);
+        assert_says(&place.error(flags, &[]), &["not UTF-8", "--encoding"]);
+    }
+}
+
+#[test]
+fn jobs_that_read_no_characters_pass_bytes_on() {
+    let place = TestDirectory::new();
+    let line = b"M\xfcller\t1\n";
+    place.file("in", line);
+    for flags in [
+        "--app sort",
+        "--app distinct",
+        "--app count",
+        "--app sum",
+        "--map cat",
+        "--app grep --param pattern=ll",
+    ] {
+        let said = place.attempt(flags, &[]);
+        assert!(said.status.success() && said.stderr.is_empty(), "{said:?}");
+        assert!(place.output("out").ends_with(line), "{flags}");
+    }
+    assert_eq!(
+        place.result("--app sum --encoding latin1", &[]),
+        ["Müller\t1"]
+    );
+}
+
+#[test]
+fn a_json_array_streams_like_json_lines() {
+    let place = TestDirectory::new();
+    let element = format!(
+        "{{\n\"k\": \"a\", \"v\": 1, \"x\": \"{}\"\n}}",
+        "[,".repeat(500)
+    );
+    place.file(
+        "in",
+        format!("[{}]", vec![element; 6000].join(",\n")).as_bytes(),
+    );
+    let sum = "--app sum --format json --param key=k --param value=v";
+    for (flags, expected) in [(sum, "a\t6000"), ("--app group --by k --sum v", "a,6000")] {
+        assert_eq!(
+            place.result(flags, &["--memory", "4M", "--split-size", "1K"])[0],
+            expected
+        );
+    }
+    assert_eq!(place.result("--format json --map", &["wc -l"]), ["6000"]);
+    place.file(
+        "in",
+        format!("[{{\"k\":\"{}\"}}]", "x".repeat(2 << 20)).as_bytes(),
+    );
+    assert_says(
+        &place.error(sum, &["--memory", "4M"]),
+        &["line 1", "--memory"],
+    );
+    place.file("in", b"[{},{}]\n[{}]\n");
+    assert_eq!(
+        place.result("--format json --map cat", &[]),
+        ["\t[{},{}]", "\t[{}]"]
+    );
+    place.file("in", b"[]\n");
+    assert_eq!(place.result("--app group --count", &[])[0], "0");
+}
+
+#[test]
+fn nan_as_python_writes_it_is_null() {
+    let place = TestDirectory::new();
+    let lines = r#"{"k": "\"NaN", "v": NaN, "w": [-Infinity]}
+        {"k": "\"NaN", "v": 2, "w": Infinity}"#;
+    place.file("in", lines.as_bytes());
+    assert_eq!(
+        place.result("--app group --by k --count --avg v", &[])[0],
+        r#""""NaN",2,2"#
+    );
+    assert_eq!(
+        place.result("--app sum --format json --param key=k --param value=v", &[]),
+        ["\"NaN\t2"]
+    );
+    assert_eq!(place.result("--app count --format json", &[]), ["\t2"]);
+    place.file("in", b"{\"v\": Infinity}");
+    assert_says(
+        &place.error("--app group --sum v", &[]),
+        &["\"Infinity\" is not a number"],
+    );
 }
 
 #[test]

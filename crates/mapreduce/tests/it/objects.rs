@@ -169,7 +169,7 @@ fn jobs_from_s3_to_s3() {
     server.put("books/in/", b"");
     server.put("books/in/below/", b"");
     server.put("books/in/empty", b"");
-    server.put("books/in/_hidden", b"hidden\n");
+    server.put("books/in/_temporary/0", b"hidden\n");
 
     let words = [
         "--app",

@@ -36,6 +36,9 @@ fn each_file_may_be_saved_in_its_own_way() {
         "Report,,\nPlace,,Money\ncity, note, amount\nZürich, \"a\nOslo,b,7\n\", \"1,234.5\"\nOslo,,\u{2212}2\n",
         "|city|amount\n0|Zürich|1\u{a0}234,5\n\u{feff}|city|amount\n0|Oslo|-2\n",
         "{\"City\":\"Z\\u00fcrich\",\"amount\":1.2345e3}\n \n{\"amount\":\"-2\",\"city\":\"Oslo\",\"x\":[]}",
+        "[{\"city\":\"Zürich\",\"amount\":1234.5,\"x\":\"],\\\"\\\\\"},{\"city\":\"Oslo\",\"amount\":-2}]",
+        "\u{feff}[\r\n {\r\n  \"city\": \"Zürich\",\r\n  \"amount\": 1234.5\r\n },\r\n {\"city\": \"Oslo\",\
+         \"amount\": -2, \"x\": [{}, NaN]}\r\n]\r\n",
     ];
     let mut files = texts.map(|text| text.as_bytes().to_vec()).to_vec();
     files.push(
@@ -44,9 +47,7 @@ fn each_file_may_be_saved_in_its_own_way() {
             .flat_map(u16::to_le_bytes)
             .collect(),
     );
-    files.push(
-        zstd::encode_all(&b"city,amount\nZ\xfcrich,1234.5\nOslo,-2\n"[..], 1).expect("packed"),
-    );
+    files.push(zstd::encode_all(texts[9].as_bytes(), 1).expect("packed"));
     for (number, bytes) in files.iter().enumerate() {
         place.file(&format!("in/{number}"), bytes);
         let (output, _) = run(&place, &format!("{SUM} --split-size 9 --input in/{number}"));
@@ -57,8 +58,8 @@ fn each_file_may_be_saved_in_its_own_way() {
     }
     place.file("in/empty", b"");
     let (output, warnings) = run(&place, &format!("{SUM} --workers 2"));
-    assert_eq!(output, "city,sum_amount\nOslo,-22\nZürich,13579.5\n");
-    assert_says(&warnings, &["in/10 is not UTF-8", "in/empty is empty"]);
+    assert_eq!(output, "city,sum_amount\nOslo,-26\nZürich,16048.5\n");
+    assert_says(&warnings, &["in/empty is empty"]);
 }
 
 #[test]
@@ -110,7 +111,20 @@ fn a_doubt_names_file_line_and_choices() {
             "{\"city\":\"a\",\"price\":1}\n",
             ["no column \"amount\"", "\"city\", \"price\""],
         ),
-        ("[{\"city\":\"a\"}]", ["in is a JSON array", "jq"]),
+        ("{\n\"city\":\"a\"}", ["in is JSON, but", "jq"]),
+        (
+            "[{\"city\":\"a\"},\n{\"amount\":1}",
+            ["in, line 2", "not closed"],
+        ),
+        (
+            "[{\"city\":\"a\"}]\n{\"amount\":1}",
+            ["in, line 2", "text follows"],
+        ),
+        ("[\n{}]\n[{}]", ["in, line 3", "text follows"]),
+        (
+            "[\n{\"city\":\n\"a\"},\n7]",
+            ["in, line 4", "not a JSON object"],
+        ),
     ] {
         place.file("in", text.as_bytes());
         assert_says(&place.error(SUM, &[]), &parts);
@@ -134,10 +148,11 @@ fn a_doubt_names_file_line_and_choices() {
         assert_eq!(place.result(SUM, &["--decimal", mark])[0], sum);
     }
     place.file("in", b"city,day\nOslo,31-Jan\nOSLO,01-Feb\n");
-    assert_says(
-        &run(&place, "--app group --by city --max day").1,
-        &["compared as text", "separate groups"],
-    );
+    let max = "--app group --by city --max day";
+    assert_says(&place.error(max, &[]), &["letter by letter", "--as-text"]);
+    let (output, warnings) = run(&place, &format!("{max} --as-text day"));
+    assert_eq!(output, "city,max_day\nOSLO,01-Feb\nOslo,31-Jan\n");
+    assert_says(&warnings, &["separate groups"]);
 }
 
 #[test]
@@ -289,18 +304,134 @@ fn groups_may_be_more_than_fit_into_memory() {
 #[test]
 fn a_title_is_no_header_and_a_code_is_no_number() {
     let place = TestDirectory::new();
-    place.file("in", b"Sales, 2024\ncity,zip\nOslo,0150\nRome,20100\n");
+    place.file("in", b"Sales, 2024\ncity,zip\nOslo,0150\nRome,2010\n");
     assert_eq!(run(&place, "--app group --min zip").0, "min_zip\n0150\n");
     assert_says(
         &place.error("--app group --by Oslo", &[]),
         &["no column \"Oslo\""],
     );
     assert_says(
-        &run(&place, "--app group --count").1,
-        &["in, line 1 is read as the header"],
+        &place.error("--app group --count", &[]),
+        &["in, line 1 has numbers", "--header"],
     );
     assert_eq!(
         run(&place, "--app group --count --header 2").0,
         "count\n2\n"
     );
+}
+
+#[test]
+fn any_dot_of_a_name_may_lead_into_an_object() {
+    let place = TestDirectory::new();
+    let documents = r#"{"http.response":{"bytes":5}}
+        {"http":{"response":{"bytes":7}}}
+        {"http":{"response.bytes":100}, "http.response":{"code":200}}
+        {"http.response.bytes":1000}
+        "#;
+    let (group, sum) = (
+        "--app group --sum http.response.bytes",
+        "--app sum --format json --param value=http.response.bytes",
+    );
+    place.file("in", documents.as_bytes());
+    assert_eq!(place.result(group, &[])[0], "1112");
+    assert_eq!(place.result(sum, &[]), ["\t1112"]);
+    for (document, cause) in [
+        (r#"{"http":{"response":[{"bytes":1}]}}"#, "is an array"),
+        (
+            r#"{"http":{"response.bytes":1},"http.response":{"bytes":2}}"#,
+            "two different fields",
+        ),
+    ] {
+        place.file("in", format!("{documents}{document}").as_bytes());
+        for flags in [group, sum] {
+            assert_says(&place.error(flags, &[]), &["line 5", cause]);
+        }
+    }
+}
+
+#[test]
+fn a_job_reads_its_own_output_unchanged() {
+    let place = TestDirectory::new();
+    let names = ["@ann", "'@ann", "''=1", "+a,b", " -x", "'tis", "'-5", "-5"];
+    let line = |(n, name)| format!("{{\"@user\":\"{name}\",\"n\":{n}}}\n");
+    let documents: String = (1..).zip(names).map(line).collect();
+    place.file("in", documents.as_bytes());
+    let (first, _) = run(&place, "--app group --by @user --sum n");
+    assert_says(&first, &["'@user,", "\n'@ann,1\n", "\n''@ann,2\n"]);
+    place.file("first", first.as_bytes());
+    let (joined, _) = run(
+        &place,
+        "--app join --on @user --input in first --output-format json",
+    );
+    assert_eq!(joined.lines().count(), names.len());
+    for (n, name) in (1..).zip(names) {
+        assert_says(
+            &joined,
+            &[&format!("\"{name}\",\"n\":{n},\"sum_n\":\"{n}\"")],
+        );
+    }
+    let sums = place.result("--app sum --separator , --header --input first", &[]);
+    assert!(sums.contains(&"@ann\t1".to_owned()), "{sums:?}");
+}
+
+#[test]
+fn distinct_counts_the_groups_of_by() {
+    let place = TestDirectory::new();
+    for (text, count) in [
+        ("v\n3.1\n3.10\n3.2\n3.20\n", 4),
+        ("v\n1e3\n1000\n10E2\n+1000\n", 4),
+        ("v\n1\n1.000\n", 2),
+        ("v\n12\n12.0\n", 1),
+        ("{\"v\":3.1}\n{\"v\":3.10}\n{\"v\":\"3.10\"}\n", 2),
+    ] {
+        place.file("in", text.as_bytes());
+        assert_eq!(
+            run(&place, "--app group --by v").0.lines().count(),
+            1 + count,
+            "{text}"
+        );
+        assert_eq!(
+            place.result("--app group --distinct v", &[])[0],
+            count.to_string()
+        );
+    }
+}
+
+#[test]
+fn a_point_that_may_group_thousands_needs_a_flag() {
+    let place = TestDirectory::new();
+    let table = |amounts: &str, separator: char| {
+        let rows: String = amounts
+            .split(' ')
+            .map(|amount| format!("a{separator}{amount}\n"))
+            .collect();
+        place.file("in", format!("city{separator}amount\n{rows}").as_bytes());
+    };
+    for separator in ['\t', '|', ';', ','] {
+        let sum = format!("--app sum --header --separator={separator}").replace('\t', "tab");
+        table("1.200 2.500 800", separator);
+        for flags in [
+            SUM,
+            &sum,
+            "--app group --max amount",
+            "--app group --count --where amount>5",
+        ] {
+            assert_says(&place.error(flags, &[]), &["line 2", "--decimal"]);
+        }
+        assert_eq!(place.result(SUM, &["--decimal", "comma"])[0], "a,4500");
+        assert_eq!(place.result(SUM, &["--decimal", "point"])[0], "a,803.7");
+        assert_eq!(place.result(&sum, &["--decimal", "point"]), ["a\t803.7"]);
+        table("1.200 2.5 800", separator);
+        assert_eq!(place.result(SUM, &[])[0], "a,803.7");
+    }
+    for amounts in ["1.200 2.500 800.000", "1.125 2.575 800"] {
+        table(amounts, ',');
+        assert_eq!(place.result(SUM, &[])[0], "a,803.7");
+    }
+    table(&format!("{}1.000", "999 ".repeat(2000)), ',');
+    assert_says(&place.error(SUM, &[]), &["line 2002", "1 or 1000"]);
+    place.file("in", b"a\t1.200\na\t800\n");
+    assert_says(&place.error("--app top-k", &[]), &["line 1", "--decimal"]);
+    place.file("in", b"n,kg\n1,1.250\n2,2.500\n");
+    assert_eq!(place.result("--app group --sum n,kg", &[])[0], "3,3.75");
 }

@@ -24,26 +24,27 @@ fn group(text: &str, flags: &str) -> (String, String) {
 }
 
 #[test]
-fn totals_and_footnotes_are_named_and_can_be_left_out() {
-    let (sum, warnings) = group("k,v\na,1\nb,2\nTotal,3\nSource: office,\n", "--sum v");
-    assert_eq!(sum, "6");
-    assert_says(
-        &warnings,
-        &[
-            "line 4",
-            "row of totals",
-            "line 5",
-            "footnote",
-            "--skip-totals",
-        ],
+fn totals_and_footnotes_stop_a_job_unless_they_are_kept_or_skipped() {
+    assert_eq!(
+        group("k,v\na,1\nb,2\nTotal,3\n", "--sum v --keep-totals"),
+        ("6".into(), String::new())
     );
     for text in [
+        "k,v\na,1\nb,2\nTotal,3\n",
+        "k,unit,v\na,EUR,1\nb,EUR,2\nTotal,EUR,3\n",
+        "k,v\na,1\nb,2\nSource: office,\n",
         "k,v\na,1\nb,2\nTotal,3\nSource: office,\n",
         "k,v\nTOTAL:,3\na,1\nSubtotal,1\nb,2\nSub-total,2\n",
         "k,v\na,1\nb,2\n\nGrand Total,3\n,\n* estimated,\nSource: office, 2024\nPage 1",
         "k;v;share\r\na;1;33 %\r\nb;2;67 %\r\nInsgesamt;3;100 %\r\n\"1) zwei\r\nZeilen\";;\r\n",
         "year,k,v\n2024,a,1\n2024,b,2\n2024,Total,3\n,Total (all years),3\n",
     ] {
+        for flags in ["--app group --sum v", "--app join --on k --input in in"] {
+            assert_says(
+                &table(text).error(flags, &[]),
+                &["in/a, line", "--skip-totals", "--keep-totals"],
+            );
+        }
         for size in ["7", "1M"] {
             let (rows, warnings) = group(
                 text,
@@ -55,6 +56,11 @@ fn totals_and_footnotes_are_named_and_can_be_left_out() {
     }
     let long = format!("k,v\n{0}Subtotal,9000\n{0}", "a,1\n".repeat(9000));
     assert_eq!(group(&long, "--sum v --skip-totals").0, "18000");
+    assert_eq!(group(&long, "--sum v --where k!=Subtotal").0, "18000");
+    assert_says(
+        &table(&long).error("--app group --sum v", &[]),
+        &["line 9002", "row of totals"],
+    );
     for text in [
         "k,n,v\na,x,1\nTotal,,1\nSource: office,,\n",
         "k,v\na,1\nSource: office\n",
@@ -102,9 +108,6 @@ fn dates_and_times_compare_by_their_meaning() {
             );
         }
     }
-    let (latest, warnings) = group("d\n12/31/99\n1/1/00\n", "--max d");
-    assert_eq!(latest, "1/1/00");
-    assert_says(&warnings, &["1969 to 2068"]);
     assert_eq!(
         group("d\n2010-11\n2011-12\n2012-13\n", "--max d").0,
         "2012-13"
@@ -121,7 +124,7 @@ fn dates_and_times_compare_by_their_meaning() {
 }
 
 #[test]
-fn day_and_month_are_never_guessed_silently() {
+fn day_and_month_are_never_guessed() {
     let (text, max) = ("d\n1/2/2024\n2/1/2024\n", "--app group --max d");
     let place = table(text);
     assert_says(
@@ -134,12 +137,16 @@ fn day_and_month_are_never_guessed_silently() {
     assert_eq!(group(text, "--by d --where d=01/02/2024").0, "1/2/2024");
 
     place.file("in/b", b"d\n13/1/2024\n");
-    for ((latest, warnings), expected) in [
-        (run(&place, max, &[]), "1/2/2024"),
-        (group(&text.replace('/', "."), "--max d"), "1.2.2024"),
-    ] {
-        assert_eq!(latest, expected);
-        assert_says(&warnings, &["in/a", "read as day, month, year"]);
+    for place in [&place, &table(&text.replace('/', "."))] {
+        assert_says(&place.error(max, &[]), &["in/a, line 2", "--date-order"]);
+    }
+    let beside_american = table(text);
+    beside_american.file("in/b", b"d\n1/13/2024\n");
+    for flags in [max, "--app group --count --where d>2024-01-15"] {
+        assert_says(
+            &beside_american.error(flags, &[]),
+            &["in/a, line 2", "--date-order"],
+        );
     }
     place.file("in/c", b"d\n1/13/2024\n3/1/2024\n");
     assert_says(&place.error(max, &[]), &["in/a, line 2", "--date-order"]);
@@ -152,6 +159,55 @@ fn day_and_month_are_never_guessed_silently() {
     assert_eq!(group(&late, "--max d"), ("1/2/2024".into(), String::new()));
     let error = table("d\n2024-01-15\n").error("--app group --count --where d>1/2/2024", &[]);
     assert_says(&error, &["--where", "day and month"]);
+}
+
+#[test]
+fn numbers_and_dates_are_compared_as_text_only_on_request() {
+    let serials = table("d\n45322\n45261\n");
+    for condition in ["d>2024-01-01", "d>'2024-01-01'"] {
+        assert_says(
+            &serials.error("--app group --count --where", &[condition]),
+            &["letter by letter"],
+        );
+    }
+    let weights = "w\n9 kg\n10 kg\n";
+    assert_says(
+        &table(weights).error("--app group --max w", &[]),
+        &["--as-text \"w\""],
+    );
+    assert_eq!(group(weights, "--max w --as-text w").0, "9 kg");
+    assert_eq!(group("n\n9\n10\n", "--by n --where n>'5'").0, "9");
+}
+
+#[test]
+fn a_short_year_in_the_future_needs_a_flag() {
+    assert_eq!(
+        group("d\n12/31/99\n1/1/00\n", "--max d"),
+        ("1/1/00".into(), String::new())
+    );
+    for [older, younger] in [
+        ["3/14/55", "3/14/90"],
+        ["14-Mar-55", "14-Mar-90"],
+        ["Mar-55", "Mar-90"],
+    ] {
+        let text = format!("d\n{older}\n{younger}\n");
+        for flags in [
+            "--max d",
+            "--count --where d<1980-01-01",
+            "--count --where d=1955-03-14",
+        ] {
+            let error = table(&text).error(&format!("--app group {flags}"), &[]);
+            assert_says(&error, &["line 2", "1955 or in 2055", "--years-from"]);
+        }
+        assert_eq!(group(&text, "--max d --years-from 1930").0, younger);
+        assert_eq!(group(&text, "--max d --years-from 1960").0, older);
+        assert_eq!(
+            group(&text, "--by d --where d<1980-01-01 --years-from 1930").0,
+            older
+        );
+    }
+    let error = table("d\n1990-01-01\n").error("--app group --count --where d>14-Mar-55", &[]);
+    assert_says(&error, &["--where", "--years-from"]);
 }
 
 #[test]
@@ -223,8 +279,8 @@ fn errors_warnings_and_logs_escape_control_characters() {
     let place = TestDirectory::new();
     place.file("in/\x1b[2J", b"k,v\na,1\nTotal,1\n");
     for said in [
-        place.error("--app group --sum k", &[]),
-        run(&place, "--app group --sum v", &[]).1,
+        place.error("--app group --sum v", &[]),
+        run(&place, "--app group --sum v --skip-totals", &[]).1,
         String::from_utf8(place.run(&["logs", "out"]).stdout).expect("UTF-8"),
     ] {
         assert!(
@@ -243,15 +299,21 @@ fn placeholders_in_keys_stay_apart() {
 }
 
 #[test]
-fn names_with_a_word_for_total_stay_and_each_kind_warns_once() {
+fn names_with_a_word_for_total_are_never_skipped() {
     let rows = "17,Colgate Total,3\nDim Sum,,12\nSubtotal,,15\n".repeat(4);
-    let (sum, warnings) = group(
-        &format!("id,k,v\n{rows}"),
+    let (text, skip) = (
+        format!("id,k,v\n{rows}"),
         "--sum v --skip-totals --split-size 1M",
     );
+    assert_says(
+        &table(&text).error(&format!("--app group {skip}"), &[]),
+        &["line 2", "--keep-totals"],
+    );
+    let (sum, warnings) = group(&text, &format!("{skip} --keep-totals"));
     assert_eq!(sum, "60");
-    assert_says(&warnings, &["8 such rows", "is left out (4 such rows"]);
-    assert_eq!(warnings.matches("looks like").count(), 2);
+    assert_says(&warnings, &["line 4", "is left out", "(4 in this task)"]);
+    let error = table("a,b,k,v\nx,y,z,1\nx,y,Total,1\n").error("--app group --sum v", &[]);
+    assert_says(&error, &["line 3", "--keep-totals"]);
 }
 
 #[test]

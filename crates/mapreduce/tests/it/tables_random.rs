@@ -20,8 +20,8 @@ const QUERIES: [(&str, &str); 6] = [
         "SELECT note, customer, sum(amount) FROM sales WHERE amount > -50.5 AND city != 'Oslo' GROUP BY ALL",
     ),
     (
-        "--app group --input sales --count --max amount --distinct amount --where day>=2024-06-01",
-        "SELECT count(*), max(amount), count(DISTINCT amount) FROM sales WHERE day >= '2024-06-01'",
+        "--app group --input sales --count --max amount --distinct day --where day>=2024-06-01",
+        "SELECT count(*), max(amount), count(DISTINCT day) FROM sales WHERE day >= '2024-06-01'",
     ),
     (
         "--app join --input sales people --on customer",

@@ -261,7 +261,12 @@ fn a_writer_that_slept_through_its_replacement_changes_nothing() {
     let _worker = start(&["worker", "--dir", "worker-1"]);
     let words = ["run", "--map", "cat", "--reduce", &reduce, "--quiet"];
     let places = ["--input", "in", "--output", &output, "--reducers", "1"];
-    let mut job = start(&[&words[..], &places, &["--lease", "0.5"]].concat());
+    let flags = ["--lease=0.5", "--keep-last", "--existing-keys=delete"];
+    assert_eq!(
+        ask(nodes[0].port, &["SET", "k-old", "1"]).expect("a reply"),
+        ok()
+    );
+    let mut job = start(&[&words[..], &places, &flags].concat());
     wait_for("results", || (value("k1999") > 2).then_some(()));
     signal("-STOP", job.child.id());
     assert!(value("k0") < ROUNDS, "it was too fast to be stopped");
@@ -278,4 +283,5 @@ fn a_writer_that_slept_through_its_replacement_changes_nothing() {
     for key in 0..2000 {
         assert_eq!(value(&format!("k{key}")), ROUNDS, "key {key}");
     }
+    assert_eq!(value("k-old"), 0);
 }

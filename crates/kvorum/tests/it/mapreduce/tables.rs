@@ -94,7 +94,7 @@ fn hashes_and_json_strings_of_any_database_are_rows() {
 
     run(
         &dir,
-        &format!("{group}:* --output {store}/?prefix=city:&db=5"),
+        &format!("{group}:* --output {store}/?prefix=city:&db=5 --existing-keys overwrite"),
     )
     .expect("hashes");
     assert_eq!(ask(client, "HGET city:Oslo sum_credit"), bulk("0.3"));
@@ -115,9 +115,93 @@ fn hashes_and_json_strings_of_any_database_are_rows() {
     assert_eq!(ask(client, "HGET order:2:2 item"), bulk("ink"));
 
     let sum = "--app sum --format json --param key=city --param value=credit";
-    run(&dir, &format!("{sum} --input {store} --output {store}/5")).expect("strings");
+    run(
+        &dir,
+        &format!("{sum} --input {store} --output {store}/5 --existing-keys overwrite"),
+    )
+    .expect("strings");
     assert_eq!(ask(client, "GET Elsewhere"), bulk("100"));
     assert_eq!(ask(client, "DBSIZE"), Reply::Integer(6));
+}
+
+#[test]
+fn a_job_replaces_keys_only_if_it_is_told_to() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
+    let store = format!("kv://127.0.0.1:{}", nodes[0].redis_port());
+    let client = &mut Client::connect(nodes[0].redis_port()).expect("a node");
+    let job = |input: &str, flags: &str| {
+        std::fs::write(dir.path().join("in"), input).expect("a file");
+        run(
+            &dir,
+            &format!("--input in --output {store}/2?prefix=c[1]: {flags}"),
+        )
+    };
+    let refusal = |input: &str, flags: &str, parts: [&str; 2]| {
+        let error = job(input, flags).expect_err(flags);
+        assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+    };
+    for request in ["SELECT 2", "HSET c[1]:a name Ann", "SET c1:a other"] {
+        ask(client, request);
+    }
+    let group = "--app group --by k --count";
+    for flags in [group, "--app wc"] {
+        refusal("k\na\nb\n", flags, ["\"c[1]:a\"", "--existing-keys"]);
+    }
+    assert_eq!(ask(client, "HGET c[1]:a name"), bulk("Ann"));
+    job("k\nb\n", &format!("{group} --existing-keys overwrite")).expect("hashes");
+    assert_eq!(ask(client, "EXISTS c[1]:a c[1]:b"), Reply::Integer(2));
+    job("k\nc\n", &format!("{group} --existing-keys delete")).expect("hashes");
+    assert_eq!(ask(client, "EXISTS c[1]:a c[1]:b"), Reply::Integer(0));
+    assert_eq!(ask(client, "HGET c[1]:c count"), bulk("1"));
+
+    // Each line is a task, and so a result file, of its own.
+    let (lines, copy) = (
+        "x\t1\ny\t2\nx\t3\n",
+        "--map cat --split-size 4 --existing-keys delete",
+    );
+    refusal(lines, copy, ["\"x\"", "--keep-last"]);
+    assert_eq!(ask(client, "EXISTS c[1]:c"), Reply::Integer(1));
+    assert_eq!(ask(client, "DBSIZE"), Reply::Integer(2));
+    let resume = format!("--resume --keep-last --output {store}/2?prefix=c[1]:");
+    run(&dir, &resume).expect("strings");
+    assert_eq!(ask(client, "GET c[1]:x"), bulk("3"));
+    assert_eq!(ask(client, "GET c1:a"), bulk("other"));
+    assert_eq!(ask(client, "DBSIZE"), Reply::Integer(3));
+
+    let error = run(&dir, &format!("{copy} --input in --output {store}/2")).expect_err("no prefix");
+    assert!(error.contains("give the output a prefix"), "{error}");
+}
+
+#[test]
+fn values_that_are_not_utf8_are_never_altered() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    let client = &mut Client::connect(nodes[0].redis_port()).expect("a node");
+    let script =
+        r"redis.call('SET','name','M\252ller');redis.call('HSET','user','name','M\252ller','n',1)";
+    ask(client, &format!("EVAL {script} 2 name user"));
+    let job = |flags: &str, key: &str| {
+        let input = format!("kv://127.0.0.1:{}/?match={key}", nodes[0].redis_port());
+        run(&dir, &format!("{flags} --input {input} --output out"))
+    };
+    let json = "--app count --format json --param key=";
+    for (flags, key) in [
+        ("--app wc", "name"),
+        ("--app wc", "user"),
+        (&format!("{json}name"), "user"),
+    ] {
+        let error = job(flags, key).expect_err(flags);
+        assert!(error.contains("not UTF-8"), "{error}");
+    }
+    assert_eq!(
+        job("--app wc --encoding bytes", "name").as_deref(),
+        Ok("M\t1\nller\t1\n")
+    );
+    assert_eq!(
+        job(&format!("{json}n --param value=n"), "user").as_deref(),
+        Ok("1\t1\n")
+    );
 }
 
 #[test]
@@ -176,6 +260,14 @@ fn a_report_sees_no_half_of_a_transfer() {
             });
             running
         });
+        let sum = "--app sum --format json --param value=balance";
+        for _ in 0..15 {
+            let output = run(
+                &dir,
+                &format!("{sum} --input kv://127.0.0.1:{port} --output out"),
+            );
+            assert_eq!(output.as_deref(), Ok("\t2000\n"));
+        }
         // More jobs than a shard has room for views.
         (0..20)
             .map(|_| run(&dir, &report).expect("a report"))

@@ -3,11 +3,10 @@
 //! One pass collects up to three numbers, a month name and a time, wherever they stand. To try a list of
 //! format strings instead would take hundreds of tries for each cell.
 
-use chrono::{Datelike, NaiveDate};
+use chrono::NaiveDate;
 
-use super::Timestamp;
+use super::{NANOS_PER_SECOND, Timestamp};
 
-const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// As in POSIX, the years 69 to 99 are of the twentieth century.
 const FIRST_SHORT_YEAR: u32 = 69;
 /// The month names in English, German, French, Spanish, Italian, Portuguese and Dutch.
@@ -115,11 +114,11 @@ impl Timestamp {
             parts.time?
         };
         Some(Self {
-            readings: [Some(time); 3],
+            readings: [NaiveDate::from_epoch_days(0); 3],
+            time,
             customary_orders: 1,
             has_date: false,
             has_short_year: false,
-            has_dots: false,
         })
     }
 }
@@ -127,8 +126,7 @@ impl Timestamp {
 impl Parts {
     fn date(&self) -> Option<Timestamp> {
         let reading = |year: Digits, month: u32, day: u32| {
-            let days = NaiveDate::from_ymd_opt(year.year()? as i32, month, day)?.num_days_from_ce();
-            Some(i128::from(days) * 86_400 * NANOS_PER_SECOND + self.time.unwrap_or(0))
+            NaiveDate::from_ymd_opt(year.year()? as i32, month, day)
         };
         let clear = |year, month, day| ([reading(year, month, day); 3], 1);
         let numbers = &self.numbers[..self.count];
@@ -164,10 +162,10 @@ impl Parts {
         };
         readings.iter().any(Option::is_some).then_some(Timestamp {
             readings,
+            time: self.time.unwrap_or(0),
             customary_orders,
             has_date: true,
             has_short_year,
-            has_dots: self.separator == Some('.'),
         })
     }
 }
@@ -324,7 +322,7 @@ mod tests {
     fn read(text: &str) -> i128 {
         Timestamp::parse(text.as_bytes())
             .expect(text)
-            .resolve(None)
+            .resolve(None, None)
             .expect(text)
     }
 

@@ -92,6 +92,10 @@ impl RowMap for GroupMap {
         Ok(())
     }
 
+    fn wants(&self, row: &Row<'_>) -> bool {
+        self.grouping.wants(row)
+    }
+
     fn finish(&mut self, out: &mut Emit<'_>) -> Result<()> {
         self.flush_groups(out)?;
         let mut filled = (0u32..)
@@ -158,7 +162,7 @@ impl Distinct {
                 pair.extend_from_slice(&bucket.to_be_bytes());
                 put_block(pair, key);
                 put_varint(pair, *index);
-                row.put_value(*column, pair)?;
+                row.put_key(*column, pair)?;
             }
         }
         for (.., pair) in self.columns.iter().filter(|(.., pair)| !pair.is_empty()) {

@@ -100,6 +100,11 @@ impl Grouping {
         Ok(true)
     }
 
+    /// Returns false if `--where` surely leaves a row out.
+    pub(super) fn wants(&self, row: &Row<'_>) -> bool {
+        self.passes(row).unwrap_or(true)
+    }
+
     /// Evaluates `--where`. A cell that cannot be compared is no error if another condition excludes its row.
     fn passes(&self, row: &Row<'_>) -> Result<bool> {
         let mut verdict = Ok(true);
