@@ -1,10 +1,11 @@
 //! The chart of a result as an image (SVG): what was measured on the left, the reference on the right,
 //! each with a scale of its own. A comparison of loads has a bar chart for each load instead.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::loads::{Comparison, Row as LoadRow, distinct};
-use super::result::{Point, ReferencePoint, ScaleResult};
+use super::result::{Point, ReferencePoint, ScaleResult, mean_at};
 
 /// The lines: name and colour.
 const LINES: [(&str, &str); 3] = [
@@ -134,12 +135,16 @@ fn draw_loads(svg: &mut String, comparison: &Comparison<'_>) -> f64 {
 /// Draws the measured rates, and the reference figures beside them. Returns the y of the lower edge.
 fn draw_panels(svg: &mut String, result: &ScaleResult) -> f64 {
     legend(svg, &LINES.map(|(name, _)| format!("{name}/s")));
+    let sizes = BTreeSet::from_iter(result.points.iter().map(|point| point.nodes));
+    let means = sizes
+        .into_iter()
+        .filter_map(|nodes| mean_at(&result.points, nodes));
     let panels = [
         Panel {
             left: 70.0,
             right: 600.0,
             title: "measured",
-            rows: result.points.iter().map(measured).collect(),
+            rows: means.map(|mean| measured(&mean)).collect(),
             is_dashed: false,
         },
         Panel {
@@ -314,6 +319,20 @@ mod tests {
             assert!(svg.contains(label), "{label}");
         }
         assert!(!svg.contains("<polyline") && !svg.contains("NaN"));
+    }
+
+    #[test]
+    fn a_size_that_was_measured_twice_is_one_point_with_the_mean() {
+        let mut result = sample();
+        result.points.push(Point {
+            reads_per_second: 4000.0,
+            ..result.points[1].clone()
+        });
+        let svg = draw(&result);
+        assert_eq!(svg.matches("<circle").count(), 3 * (3 + 4));
+        assert!(
+            svg.contains(">3000 reads a second<") && svg.contains(">2000 replication a second<")
+        );
     }
 
     #[test]

@@ -239,11 +239,13 @@ fn caption(machine: &Machine, settings: &Settings, points: &[Point]) -> String {
 }
 
 /// Returns the mean rates and costs for this number of nodes, which may have been measured several times.
-fn mean_at(points: &[Point], nodes: u16) -> Option<Point> {
+pub(super) fn mean_at(points: &[Point], nodes: u16) -> Option<Point> {
     let runs: Vec<_> = points.iter().filter(|point| point.nodes == nodes).collect();
     let mean =
         |of: fn(&Point) -> f64| runs.iter().copied().map(of).sum::<f64>() / runs.len() as f64;
     (!runs.is_empty()).then(|| Point {
+        nodes,
+        replicated_per_second: mean(|point| point.replicated_per_second),
         reads_per_second: mean(|point| point.reads_per_second),
         writes_per_second: mean(|point| point.writes_per_second),
         cpu_per_read_us: mean(|point| point.cpu_per_read_us),
