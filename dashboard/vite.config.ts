@@ -9,16 +9,17 @@ export default defineConfig({
     assetsInlineLimit: 0,
     cssCodeSplit: false,
     modulePreload: false,
+    // One script has all pages. A page that came later would never load if the node was down at that moment.
+    chunkSizeWarningLimit: 1000,
     license: { fileName: "licences.md" },
     rolldownOptions: {
       output: {
         entryFileNames: "dashboard.js",
-        chunkFileNames: "[name].js",
         assetFileNames: "dashboard[extname]",
       },
     },
   },
   // `npm run dev` shows a cluster that `kvorum up` has started.
-  server: { proxy: { "/api": "http://127.0.0.1:7201" } },
+  server: { proxy: { "^/(api/|published.json)": "http://127.0.0.1:7201" } },
   test: { include: ["tests/**/*.test.ts", "tests/**/*.test.tsx"] },
 });

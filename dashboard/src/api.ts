@@ -23,6 +23,7 @@ export interface Overview {
   moves: Move[];
   together: Together;
   orders: string[];
+  benchmarks_dir?: string;
 }
 
 export interface Fault {
@@ -32,6 +33,7 @@ export interface Fault {
   details: string[];
   nodes: number[];
   remedy: string;
+  steps: { text: string; command: string }[];
 }
 
 export interface Router {
@@ -67,6 +69,7 @@ export interface Resources {
   resident_bytes: number;
   disk_free_bytes: number;
   disk_total_bytes: number;
+  disk_used_bytes: number;
   disk_reserve_bytes: number;
   nodes_here: number;
   cpu_percent: number;
@@ -235,6 +238,8 @@ export interface Standing {
   attempts: number;
   failures: number;
   backups: number;
+  /** Absent or 0 in the record of an older release. */
+  began_ms?: number;
   seconds: number;
   counters: Record<string, number>;
 }
@@ -296,6 +301,7 @@ export interface Key {
   key: string;
   hex: string;
   type: string;
+  type_label: string;
   bytes: number | null;
   ttl_ms: number | null;
 }
@@ -313,7 +319,7 @@ export interface Value extends Key {
 
 export interface Top {
   hottest: { database: number; key: string; hex: string; requests: number }[];
-  largest: { database: number; key: string; hex: string; type: string; bytes: number }[];
+  largest: { database: number; key: string; hex: string; type_label: string; bytes: number }[];
   prefixes: { database: number; prefix: string; keys: number; bytes: number }[];
   bytes: number;
   keys: number;

@@ -1,7 +1,9 @@
 // The frame around the pages: where one is, how the cluster does, and what to do when the node is gone.
-import { Component, Suspense, lazy, useEffect, useState, type ReactNode } from "react";
+import { Component, useEffect, useState, type ReactNode } from "react";
 import type { Overview } from "./api";
+import { BenchmarksPage } from "./benchmarks";
 import { ClusterPage } from "./cluster";
+import { moment } from "./format";
 import { HealthPage } from "./health";
 import { IndexesPage } from "./indexes";
 import { JobsPage } from "./jobs";
@@ -11,11 +13,8 @@ import { LoadPage } from "./load";
 import { Denied, LogOut, WithSession } from "./login";
 import { SlotsPage } from "./slots";
 import { SlowLogPage, TopPage } from "./top";
+import { TrafficPage } from "./traffic";
 import { summary } from "./words";
-
-// Charts are half of the program: they come when they are looked at.
-const TrafficPage = lazy(async () => ({ default: (await import("./charts")).TrafficPage }));
-const BenchmarksPage = lazy(async () => ({ default: (await import("./charts")).BenchmarksPage }));
 
 const PAGES = [
   { name: "cluster", title: "Cluster" },
@@ -81,12 +80,10 @@ function Frame() {
         </p>
       </header>
       {live.lost && <Lost overview={live.overview} />}
-      <main>
+      <main className={live.lost ? "stale" : undefined}>
         <LogOut />
         <Failures key={page}>
-          <Suspense fallback={<p className="quiet">Loading the charts.</p>}>
-            {live.denial ? <Denied reason={live.denial} /> : <Page name={page} query={query} live={live} />}
-          </Suspense>
+          {live.denial ? <Denied reason={live.denial} /> : <Page name={page} query={query} live={live} />}
         </Failures>
       </main>
       <footer>
@@ -146,14 +143,14 @@ function Lost({ overview }: { overview: Overview | null }) {
     <aside className="lost" role="alert">
       <p>
         <strong>{window.location.host} does not answer.</strong>{" "}
-        {overview ? "What you see is how the cluster was then." : "Nothing is known of the cluster yet."} This page
-        keeps trying.
+        {overview ? `What you see is from ${moment(overview.at_ms)}.` : "Nothing is known of the cluster yet."} This
+        page keeps trying.
       </p>
       {others.length > 0 && (
         <p>
           Other nodes show the same cluster:{" "}
           {others.map((node) => (
-            <a key={node.node} href={`http://${node.http}/${window.location.hash}`}>
+            <a key={node.node} href={`//${node.http}/${window.location.hash}`}>
               node {node.node}
             </a>
           ))}
@@ -170,7 +167,7 @@ function Page({ name, query, live }: { name: PageName; query: URLSearchParams; l
     case "load":
       return <WithOverview live={live} page={LoadPage} />;
     case "keys":
-      return <KeysPage query={query} />;
+      return <KeysPage query={query} overview={live.overview} />;
     case "indexes":
       return <IndexesPage />;
     case "top":
@@ -182,15 +179,17 @@ function Page({ name, query, live }: { name: PageName; query: URLSearchParams; l
     case "jobs":
       return <JobsPage nodes={live.overview?.nodes ?? []} />;
     case "benchmarks":
-      return <BenchmarksPage />;
+      return <BenchmarksPage dir={live.overview?.benchmarks_dir} />;
     case "cluster":
     case "slots":
       return <WithOverview live={live} page={name === "slots" ? SlotsPage : ClusterPage} />;
   }
 }
 
+type PageOfOverview = (props: { overview: Overview; lost: boolean }) => ReactNode;
+
 /** A page that needs to know the cluster, or why there is none to show. */
-function WithOverview({ live, page: Known }: { live: Live; page: (props: { overview: Overview }) => ReactNode }) {
+function WithOverview({ live, page: Known }: { live: Live; page: PageOfOverview }) {
   const { overview } = live;
   if (!overview) {
     return live.lost ? null : <p className="quiet">Asking the node.</p>;
@@ -212,5 +211,5 @@ function WithOverview({ live, page: Known }: { live: Live; page: (props: { overv
       </section>
     );
   }
-  return <Known overview={overview} />;
+  return <Known overview={overview} lost={live.lost} />;
 }

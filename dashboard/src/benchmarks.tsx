@@ -2,29 +2,37 @@
 import { useId, useState } from "react";
 import { CartesianGrid, Legend, Line, LineChart, ResponsiveContainer, Tooltip, XAxis, YAxis } from "recharts";
 import type { Benchmark, Figures } from "./api";
-import { brief, count, some } from "./format";
+import { brief, count, mean, some } from "./format";
 import { usePolled } from "./live";
 import { LoadCharts, LoadTables } from "./loads";
+import { shellWord } from "./text";
 import { Tip } from "./tip";
 
-const EVERY_MS = 10_000;
+const EVERY_MS = 3000;
 
-export function BenchmarksPage() {
+/** The user's runs, or else the published one. `dir` is where the node looks for runs. */
+export function BenchmarksPage({ dir }: { dir: string | undefined }) {
   const { answer, error } = usePolled<Benchmark[]>("/api/v1/benchmarks", EVERY_MS);
   if (!answer) {
     return <p className="quiet">{error ?? "Asking the node."}</p>;
   }
-  return answer.length === 0 ? <NoResults /> : <Results results={answer} />;
+  return (
+    <>
+      {answer.length === 0 ? <Published /> : <Results results={answer} />}
+      {dir !== undefined && (
+        <section className="empty">
+          <h2>Measure your machine</h2>
+          <p>Run this on the node's machine. It starts clusters of its own, and this page then shows the result:</p>
+          <pre>kvorum bench scale --nodes 1,3,5,10 --out {shellWord(dir)}</pre>
+        </section>
+      )}
+    </>
+  );
 }
 
-function NoResults() {
-  return (
-    <section className="empty">
-      <h1>Nothing was measured here yet</h1>
-      <p>This measures clusters of one, three, five and ten nodes on this machine, and shows the result here:</p>
-      <pre>kvorum bench scale --nodes 1,3,5,10 --clients 5000 --out kvorum-data/bench</pre>
-    </section>
-  );
+function Published() {
+  const { answer, error } = usePolled<Benchmark>("/published.json", EVERY_MS);
+  return answer ? <Results results={[answer]} isPublished /> : <p className="quiet">{error ?? "Asking the node."}</p>;
 }
 
 const day = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short" });
@@ -52,7 +60,7 @@ export function othersOf(results: Benchmark[], shown: Benchmark): Other[] {
   return shown.reference ? [shown.reference, ...others] : others;
 }
 
-export function Results({ results }: { results: Benchmark[] }) {
+export function Results({ results, isPublished = false }: { results: Benchmark[]; isPublished?: boolean }) {
   const [at, setAt] = useState(0);
   const [against, setAgainst] = useState("");
   const shown = results[at] ?? results[0];
@@ -69,6 +77,11 @@ export function Results({ results }: { results: Benchmark[] }) {
         <p className="quiet">
           {dateOf(shown)}, {isByLoad ? "requests per second by nodes:shards" : "operations per second by number of nodes"}
         </p>
+        {isPublished && (
+          <p>
+            <strong>Published figures of kvorum {shown.kvorum}, not measured on this machine.</strong>
+          </p>
+        )}
       </section>
       <section aria-label="Chart">
         {isByLoad ? (
@@ -132,16 +145,26 @@ interface Row {
   other: Figures | undefined;
 }
 
+/** The figures for a number of nodes: the mean, if it was measured several times. */
+function meanAt(points: Figures[], nodes: number): Figures | undefined {
+  const runs = points.filter((point) => point.nodes === nodes);
+  if (runs.length === 0) {
+    return undefined;
+  }
+  return {
+    nodes,
+    reads_per_second: mean(runs.map((run) => run.reads_per_second)),
+    writes_per_second: mean(runs.map((run) => run.writes_per_second)),
+    replicated_per_second: mean(runs.map((run) => run.replicated_per_second)),
+  };
+}
+
 /** Both runs side by side, for each size that one of them has. */
 export function rowsOf(shown: Figures[], other: Figures[]): Row[] {
   const sizes = new Set([...shown, ...other].map((point) => point.nodes));
   return [...sizes]
     .sort((a, b) => a - b)
-    .map((nodes) => ({
-      nodes,
-      shown: shown.find((point) => point.nodes === nodes),
-      other: other.find((point) => point.nodes === nodes),
-    }));
+    .map((nodes) => ({ nodes, shown: meanAt(shown, nodes), other: meanAt(other, nodes) }));
 }
 
 const LINES = [
@@ -223,17 +246,23 @@ function Table({ shown }: { shown: Benchmark }) {
           </tr>
         </thead>
         <tbody>
-          {shown.points.map((point) => (
-            <tr key={point.nodes}>
-              <th scope="row">{some(point.nodes, "node")}</th>
-              {LINES.map(({ name, field }) => (
-                <td key={name} className="number">
-                  {count(point[field])}
-                </td>
-              ))}
-              <td className="number wide">{point.replicas}</td>
-            </tr>
-          ))}
+          {rowsOf(shown.points, []).map(({ nodes, shown: figures }) => {
+            const runs = shown.points.filter((point) => point.nodes === nodes);
+            return (
+              <tr key={nodes}>
+                <th scope="row">
+                  {some(nodes, "node")}
+                  {runs.length > 1 && <span className="moves">mean of {runs.length} runs</span>}
+                </th>
+                {LINES.map(({ name, field }) => (
+                  <td key={name} className="number">
+                    {count(figures?.[field] ?? 0)}
+                  </td>
+                ))}
+                <td className="number wide">{runs[0]?.replicas}</td>
+              </tr>
+            );
+          })}
         </tbody>
       </table>
     </section>

@@ -7,16 +7,16 @@ import { bytes, compact, count, duration, list, some } from "./format";
 import { Faults } from "./health";
 import { movesOf } from "./moves";
 import { placementOf, rangesOf } from "./ranges";
-import { headline, isHeard, isMeasured, journalLine, standing } from "./words";
+import { headline, isHeard, isMeasured, isStarting, journalLine, standing } from "./words";
 
-export function ClusterPage({ overview }: { overview: Overview }) {
+export function ClusterPage({ overview, lost = false }: { overview: Overview; lost?: boolean }) {
   const keys = overview.shards.reduce((sum, shard) => sum + shard.keys, 0);
   const size = overview.shards.reduce((sum, shard) => sum + shard.bytes, 0);
   const role = journalLine(overview);
   return (
     <>
       <section className="lead">
-        <h1>{headline(overview)}</h1>
+        <h1>{headline(overview, lost)}</h1>
         <p className="quiet">
           {some(overview.nodes.length, "node")}, {some(overview.shards.length, "shard")}, {some(keys, "key")},{" "}
           {bytes(size)}
@@ -141,7 +141,8 @@ function ShardCard({ shard, ranges, moves }: { shard: Shard; ranges: string; mov
         {primary.map((replica) => (
           <ReplicaBox key={replica.node} replica={replica} group={shard} />
         ))}
-        {primary.length === 0 && <p className="box down">no primary</p>}
+        {primary.length === 0 &&
+          (isStarting(shard) ? <p className="box">first election</p> : <p className="box down">no primary</p>)}
       </div>
       <div className="tier">
         {others.map((replica) => (
@@ -158,11 +159,11 @@ function ShardCard({ shard, ranges, moves }: { shard: Shard; ranges: string; mov
   );
 }
 
-function ReplicaBox({ replica, group }: { replica: Replica; group: Group }) {
+function ReplicaBox({ replica, group }: { replica: Replica; group: Shard }) {
   return (
     <div className={`box ${colour(replica)}`} data-anchor={`node ${replica.node}`}>
       <h4>node {replica.node}</h4>
-      <p>{standing(replica, group)}</p>
+      <p>{isStarting(group) ? "starting" : standing(replica, group)}</p>
     </div>
   );
 }
@@ -236,7 +237,7 @@ function NodeRow({ node, overview }: { node: Node; overview: Overview }) {
   return (
     <tr className={node.answers ? undefined : "down"}>
       <th scope="row">
-        {node.answers ? <a href={`http://${node.http}/`}>node {node.node}</a> : `node ${node.node}`}
+        {node.answers ? <a href={`//${node.http}/`}>node {node.node}</a> : `node ${node.node}`}
       </th>
       <td>{stateOf(node, overview)}</td>
       <td>{led.length > 0 ? list(led) : "nothing"}</td>

@@ -18,6 +18,10 @@ export function brief(value: number): string {
   return short.format(value);
 }
 
+export function mean(values: number[]): number {
+  return values.reduce((sum, value) => sum + value, 0) / Math.max(values.length, 1);
+}
+
 /** `1 node`, `3 nodes`. */
 export function some(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;

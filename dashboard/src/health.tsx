@@ -7,11 +7,11 @@ import { headline } from "./words";
 
 const TIMELINE_EVERY_MS = 2000;
 
-export function HealthPage({ overview }: { overview: Overview }) {
+export function HealthPage({ overview, lost }: { overview: Overview; lost: boolean }) {
   return (
     <>
       <section className="lead">
-        <h1>{headline(overview)}</h1>
+        <h1>{headline(overview, lost)}</h1>
         <Faults faults={overview.faults} />
       </section>
       <section>
@@ -35,6 +35,12 @@ export function Faults({ faults }: { faults: Fault[] }) {
         <li key={detail}>{detail}</li>
       ))}
       <li className="quiet">{fault.remedy}</li>
+      {fault.steps.map(({ text, command }) => (
+        <li key={command}>
+          <p className="quiet">{text}:</p>
+          <pre>{command}</pre>
+        </li>
+      ))}
     </ul>
   ));
 }
@@ -55,15 +61,7 @@ function NodeCard({ node: { node, resources: uses, reason }, faults }: { node: N
             {...usage(uses.data_bytes, uses.memory_max_bytes, bytes)}
             note={`Keys and values. The process has ${bytes(uses.resident_bytes)}.`}
           />
-          {/* A node of an older release tells neither of these. */}
-          {uses.disk_total_bytes > 0 && (
-            <Gauge
-              name="Disk"
-              severity={severityOf("disk")}
-              {...usage(diskUsed(uses), uses.disk_total_bytes, bytes)}
-              note={`${bytes(uses.disk_free_bytes)} free for this node. The reserve is ${bytes(uses.disk_reserve_bytes)}.`}
-            />
-          )}
+          {uses.disk_total_bytes > 0 && <Gauge name="Disk" severity={severityOf("disk")} {...diskUsage(uses)} />}
           {uses.cores > 0 && (
             <Gauge
               name="Processor"
@@ -148,7 +146,12 @@ function Timeline() {
   );
 }
 
-/** The used bytes of a node's disk. Each node on it reports only its share of the free space. */
-export function diskUsed(disk: Pick<Resources, "disk_total_bytes" | "disk_free_bytes" | "nodes_here">): number {
-  return Math.max(0, disk.disk_total_bytes - disk.disk_free_bytes * Math.max(1, disk.nodes_here));
+/** A disk's gauge. As in `df`, blocks that the file system reserves for root are neither used nor free. */
+export function diskUsage(disk: Resources): Pick<GaugeProps, "share" | "text" | "note"> {
+  const { disk_used_bytes: used, disk_free_bytes: free } = disk;
+  // Each node on the disk reports only its share of the free space.
+  const usable = used + free * Math.max(1, disk.nodes_here);
+  const note = `${bytes(free)} free for this node. It refuses writes below ${bytes(disk.disk_reserve_bytes)}.`;
+  // A node of an older release does not report the used bytes.
+  return used > 0 ? { ...usage(used, usable, bytes), note } : { share: 0, text: "unknown", note };
 }

@@ -1,9 +1,10 @@
 // MapReduce jobs: how far they are, what went wrong on the way, and whether the work was evenly spread.
 import { useState } from "react";
 import type { AttemptLog, Job, Node, Partition, Standing } from "./api";
-import { bytes, count, duration, some } from "./format";
+import { bytes, count, duration, mean, moment, some } from "./format";
 import { usePolled } from "./live";
 import { Denied } from "./login";
+import { shellWord } from "./text";
 
 const EVERY_MS = 1000;
 
@@ -34,17 +35,14 @@ export function JobsPage({ nodes }: { nodes: Node[] }) {
 /** What to type for a first job. It goes where clients go, which is not the address of this page. */
 export function NoJobs({ nodes }: { nodes: Node[] }) {
   const client = (nodes.find((node) => node.answers) ?? nodes[0])?.client ?? "HOST:PORT";
-  const site = `--cluster ${client} --secret-file secret`;
+  const input = `kv://${client}/?match=book:*`;
   return (
     <section className="empty">
-      <p>No job has run on this cluster yet. These commands start a worker and count words:</p>
-      <pre>
-        {[
-          "(umask 077; openssl rand -hex 32 > secret)",
-          `kvorum mr worker ${site} --dir worker-1 &`,
-          `kvorum mr run ${site} --app wc --input 'books/*.txt' --output out`,
-        ].join("\n")}
-      </pre>
+      <p>
+        No job is known yet. A job shows here if it reads or writes this cluster's keys, or runs with{" "}
+        <code>--cluster</code>. This one counts the words in all keys that begin with <code>book:</code>
+      </p>
+      <pre>kvorum mr run --app wc --input {shellWord(input)} --output out</pre>
     </section>
   );
 }
@@ -70,6 +68,7 @@ function JobCard({ job }: { job: Job }) {
       <details onToggle={(event) => setOpen(event.currentTarget.open)}>
         <summary>
           {job.job}
+          {standing?.began_ms ? `, ${moment(standing.began_ms)}` : ""}
           {standing && `, ${duration(standing.seconds * 1000)}`}
         </summary>
         {open && <Details job={job.job} />}
@@ -166,11 +165,10 @@ function Skew({ partitions }: { partitions: Partition[] }) {
   }
   const sizes = partitions.map((partition) => partition.counters["reduce_input_bytes"] ?? 0);
   const largest = Math.max(...sizes, 1);
-  const mean = sizes.reduce((sum, size) => sum + size, 0) / sizes.length;
   return (
     <section>
       <h3>Partitions</h3>
-      <p className="quiet">The largest has {(largest / Math.max(mean, 1)).toFixed(1)} times the mean.</p>
+      <p className="quiet">The largest has {(largest / Math.max(mean(sizes), 1)).toFixed(1)} times the mean.</p>
       <ul className="skew">
         {partitions.map((partition, at) => (
           <li key={partition.partition}>

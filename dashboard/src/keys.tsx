@@ -1,8 +1,12 @@
 // The key browser. It only reads. The address says what it shows, so links and the Back button work.
-import type { Key, Keys, Value } from "./api";
+import { useState } from "react";
+import type { Key, Keys, Overview, Value } from "./api";
 import { bytes, duration, some } from "./format";
 import { Form, Guarded } from "./login";
+import { slotIn } from "./ranges";
+import { locationOf } from "./slots";
 import { Table } from "./table";
+import { bytesOf, bytesOfHex, hexOf, keyTextOf, textOf } from "./text";
 
 const DATABASES = 16;
 
@@ -21,13 +25,32 @@ const hashOf = (fields: Record<string, string>) => `#keys?${new URLSearchParams(
 export function KeyLink({ database, of }: { database: number | string; of: Pick<Key, "key" | "hex"> }) {
   return (
     <a className="clamped" href={hashOf({ database: String(database), hex: of.hex })}>
-      {of.key || "(the empty key)"}
+      {keyTextOf(of.key)}
     </a>
   );
 }
 
-export function KeysPage({ query }: { query: URLSearchParams }) {
+/** The query for a page of keys. A user may paste a name as the pattern, so that very key is wanted too. */
+function searchOf(query: URLSearchParams): URLSearchParams {
+  const [search, text] = [new URLSearchParams(query), query.get("pattern") ?? ""];
+  if (text !== "") {
+    // A backslash stands for itself, also if it is doubled as Redis wants it.
+    search.set("pattern", text.replace(/\\\\?/g, "\\\\"));
+    search.set("hex", hexOf(bytesOf(text)));
+  }
+  return search;
+}
+
+export function KeysPage({ query, overview }: { query: URLSearchParams; overview: Overview | null }) {
   const database = query.get("database") ?? "0";
+  // The same search again leaves the address as it is, and must ask the cluster all the same.
+  const [searches, setSearches] = useState(0);
+  const search = (fields: Record<string, string>) => {
+    if (window.location.hash === hashOf(fields)) {
+      setSearches(searches + 1);
+    }
+    window.location.hash = hashOf(fields);
+  };
   const next = (cursor: string | null) =>
     cursor !== null && (
       <p className="caption">
@@ -38,7 +61,7 @@ export function KeysPage({ query }: { query: URLSearchParams }) {
     <>
       <section className="lead">
         <h1>Keys</h1>
-        <Form key={String(query)} button="Search" onSubmit={(fields) => (window.location.hash = hashOf(fields))}>
+        <Form key={String(query)} button="Search" onSubmit={search}>
           <label>
             Database
             <select name="database" defaultValue={database}>
@@ -57,13 +80,13 @@ export function KeysPage({ query }: { query: URLSearchParams }) {
         <Guarded<Value> path={`/api/v1/key?${query}`}>
           {(value) => (
             <section className="lead">
-              <Contents value={value} />
+              <Contents value={value} database={Number(database)} overview={overview} />
               {next(value.next)}
             </section>
           )}
         </Guarded>
       ) : (
-        <Guarded<Keys> path={`/api/v1/keys?${query}`}>
+        <Guarded<Keys> key={searches} path={`/api/v1/keys?${searchOf(query)}`}>
           {(page) => (
             <section>
               <Table
@@ -71,7 +94,7 @@ export function KeysPage({ query }: { query: URLSearchParams }) {
                 empty={page.next === null ? "No key matches." : "No key matches so far."}
                 columns={[
                   { title: "Key", style: "data", cell: (key) => <KeyLink database={database} of={key} /> },
-                  { title: "Type", cell: (key) => key.type },
+                  { title: "Type", cell: (key) => key.type_label },
                   { title: "Size", style: "number", cell: sizeOf },
                   { title: "Expires", style: "number wide", cell: expiryOf },
                 ]}
@@ -85,28 +108,41 @@ export function KeysPage({ query }: { query: URLSearchParams }) {
   );
 }
 
-function Contents({ value }: { value: Value }) {
+function Contents({ value, database, overview }: { value: Value; database: number; overview: Overview | null }) {
+  const slot = overview && slotIn(overview, database, bytesOfHex(value.hex));
+  const text = value.rows[0]?.[0] ?? "";
   const titles = COLUMNS[value.type];
   const facts = [
-    `${value.type} of ${some(value.length, titles ? "element" : "byte")}`,
+    `${value.type_label} of ${some(value.length, titles ? "element" : "byte")}`,
     value.bytes !== null && `${sizeOf(value)} in memory`,
     (value.ttl_ms ?? -1) >= 0 && `expires ${expiryOf(value)}`,
   ];
   return (
     <>
-      <h2 className="data">{value.key}</h2>
+      <h2 className="data">{keyTextOf(value.key)}</h2>
       <p className="quiet">{facts.filter(Boolean).join(" · ")}</p>
+      {overview && (
+        <p className="quiet">
+          {slot === null ? "Only a user who may read all keys sees where this key is." : locationOf(overview, slot)}
+        </p>
+      )}
       {titles ? (
         <Table
           rows={value.rows}
           empty="This page has no elements."
-          columns={titles.map((title, at) => ({ title, style: "data", cell: (row: string[]) => row[at] }))}
+          columns={titles.map((title, at) => ({ title, style: "data", cell: (row: string[]) => cellOf(row[at]) }))}
         />
       ) : (
-        <pre>{value.rows[0]?.[0]}</pre>
+        // The node sends a JSON document unescaped.
+        <pre>{value.type === "string" ? textOf(text) : text}</pre>
       )}
     </>
   );
+}
+
+/** A cell has a line for each field of a stream's entry. */
+function cellOf(lines = ""): string {
+  return lines.split("\n").map(textOf).join("\n");
 }
 
 function sizeOf(key: Key): string {

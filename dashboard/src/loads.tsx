@@ -1,7 +1,7 @@
 // A result of `kvorum bench scale` that compares loads: a bar chart for each load, and the numbers.
 import { Bar, BarChart, CartesianGrid, Legend, ResponsiveContainer, XAxis, YAxis } from "recharts";
-import type { BenchmarkPoint, LoadFigures } from "./api";
-import { brief, count } from "./format";
+import type { BenchmarkPoint } from "./api";
+import { brief, count, mean } from "./format";
 
 function colourOf(index: number): string {
   return index === 0 ? "var(--reads)" : "var(--writes)";
@@ -31,13 +31,11 @@ function cellOf(points: BenchmarkPoint[], size: string, load: string, distributi
     .filter((point) => sizeOf(point) === size)
     .flatMap((point) => point.loads ?? [])
     .filter((run) => run.load === load && run.distribution === distribution);
-  const sum = (of: (run: LoadFigures) => number) => runs.reduce((total, run) => total + of(run), 0);
-  const mean = (of: (run: LoadFigures) => number) => sum(of) / Math.max(runs.length, 1);
   return {
-    rate: mean((run) => run.requests_per_second),
-    cpuUs: mean((run) => run.cpu_per_request_us),
-    busiestUs: mean((run) => run.busiest_node_cpu_per_request_us),
-    errors: sum((run) => run.errors),
+    rate: mean(runs.map((run) => run.requests_per_second)),
+    cpuUs: mean(runs.map((run) => run.cpu_per_request_us)),
+    busiestUs: mean(runs.map((run) => run.busiest_node_cpu_per_request_us)),
+    errors: runs.reduce((sum, run) => sum + run.errors, 0),
   };
 }
 

@@ -1,11 +1,12 @@
 // The one login of all pages. The password stays in this tab's memory, and a reload forgets it.
 import { Fragment, useContext, useEffect, useMemo, useState, type ReactNode } from "react";
-import { ask } from "./api";
+import { ask, request } from "./api";
 import { isDenied, isTemporary, reasonOf } from "./live";
 import { Session, headersOf, type Login } from "./session";
 
 /** The pause before a page asks again after the node or the cluster could not answer. */
 const RETRY_MS = 3000;
+const LOGIN_TIMEOUT_MS = 10_000;
 
 /** Gives its children the login. When that changes they begin anew, so nothing stays of the former user's view. */
 export function WithSession({ children }: { children: ReactNode }) {
@@ -99,8 +100,22 @@ export function Guarded<T>({ path, children }: { path: string; children: (answer
 
 export function LogIn() {
   const { change } = useContext(Session);
+  const [refusal, setRefusal] = useState("");
+  const tryLogin = async (login: Login) => {
+    setRefusal("");
+    try {
+      await request("/api/v1/login", AbortSignal.timeout(LOGIN_TIMEOUT_MS), headersOf(login));
+      change(login);
+    } catch (error) {
+      setRefusal(isDenied(error) ? error.message : "The node cannot check the login now. Try again.");
+    }
+  };
   return (
-    <Form button="Log in" onSubmit={({ user, password = "" }) => change({ user: user || "default", password })}>
+    <Form
+      button="Log in"
+      refusal={refusal}
+      onSubmit={({ user, password = "" }) => void tryLogin({ user: user || "default", password })}
+    >
       <label>
         User <input name="user" placeholder="default" autoComplete="username" autoCapitalize="none" />
       </label>
@@ -113,12 +128,14 @@ export function LogIn() {
 
 interface FormProps {
   button: string;
+  /** Why the last input was refused. */
+  refusal?: string;
   onSubmit: (fields: Record<string, string>) => void;
   children: ReactNode;
 }
 
 /** A row of text fields that stays on the page. */
-export function Form({ button, onSubmit, children }: FormProps) {
+export function Form({ button, refusal, onSubmit, children }: FormProps) {
   return (
     <form
       className="controls"
@@ -129,6 +146,11 @@ export function Form({ button, onSubmit, children }: FormProps) {
     >
       {children}
       <button>{button}</button>
+      {refusal && (
+        <p className="refusal" role="alert">
+          {refusal}
+        </p>
+      )}
     </form>
   );
 }

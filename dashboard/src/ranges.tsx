@@ -1,8 +1,10 @@
 // The ranges of ordered databases: which keys each has, where it is, and how large and busy.
-import type { Overview, Range } from "./api";
+import type { Overview } from "./api";
 import { bytes, count, list, some } from "./format";
 import { LogIn } from "./login";
 import { nameOf } from "./moves";
+import { slotOf } from "./slot";
+import { hexOf } from "./text";
 
 /** A shard's card names so many ranges at most. */
 const LABELS_MAX = 4;
@@ -24,10 +26,11 @@ export function placementOf({ ranges = [] }: Overview): { title: string; lines: 
     : { title: "Hash function", lines: ["CRC16(key) mod 16384", ...byRange] };
 }
 
-/** The range of database 0 that has a key, if that database is ordered. */
-export function rangeOf(overview: Overview, key: string): Range | undefined {
-  const hex = Array.from(new TextEncoder().encode(key), (byte) => byte.toString(16).padStart(2, "0")).join("");
-  return (overview.ranges ?? []).filter((range) => range.database === 0 && range.from_hex <= hex).pop();
+/** The slot of a key: that of its range, or else of its hash. `null` if the node withholds the ranges' bounds. */
+export function slotIn({ ranges = [] }: Overview, database: number, key: Uint8Array): number | null {
+  const own = ranges.filter((range) => range.database === database);
+  const hex = hexOf(key);
+  return own.length === 0 ? slotOf(key) : (own.findLast((range) => range.from_hex <= hex)?.slot ?? null);
 }
 
 export function Ranges({ overview }: { overview: Overview }) {

@@ -3,8 +3,7 @@
 export const SLOTS = 16384;
 
 /** CRC16 of the key, or of what stands between its first braces, if that is something; modulo 16384. */
-export function slotOf(key: string): number {
-  const bytes = new TextEncoder().encode(key);
+export function slotOf(bytes: Uint8Array): number {
   const open = bytes.indexOf(0x7b);
   const close = open < 0 ? -1 : bytes.indexOf(0x7d, open + 1);
   const hashed = close > open + 1 ? bytes.subarray(open + 1, close) : bytes;

@@ -1,11 +1,12 @@
 // All 16384 slots: who has them, which are on the move, and where a key is.
 import { useId, useState, type ReactNode } from "react";
-import type { Bundle, Move, Overview, Shard, Slots } from "./api";
+import type { Bundle, Move, Overview, Slots } from "./api";
 import { bytes, count, duration, list, some } from "./format";
 import { movesOf, nameOf } from "./moves";
-import { Ranges, rangeOf } from "./ranges";
-import { SLOTS, slotOf } from "./slot";
-import { isMeasured } from "./words";
+import { Ranges, slotIn } from "./ranges";
+import { SLOTS } from "./slot";
+import { bytesOf, isAbridged } from "./text";
+import { isMeasured, isStarting } from "./words";
 
 /** The map has so many slots in a row. */
 export const ROW = 1024;
@@ -15,7 +16,7 @@ const COLOURS = 10;
 export function SlotsPage({ overview }: { overview: Overview }) {
   const [key, setKey] = useState("");
   const canFind = !overview.ranges?.some((range) => range.database === 0 && range.redacted);
-  const wanted = key === "" ? null : (rangeOf(overview, key)?.slot ?? slotOf(key));
+  const wanted = key === "" || isAbridged(key) ? null : slotIn(overview, 0, bytesOf(key));
   return (
     <>
       <section className="lead">
@@ -32,9 +33,7 @@ export function SlotsPage({ overview }: { overview: Overview }) {
           Who has which slots
         </h2>
         <SlotMap slots={overview.slots} wanted={wanted} />
-        {canFind && (
-          <Finder shards={overview.shards} slots={overview.slots} value={key} slot={wanted} onChange={setKey} />
-        )}
+        {canFind && <Finder overview={overview} value={key} slot={wanted} onChange={setKey} />}
       </section>
       <Shards overview={overview} />
       <Ranges overview={overview} />
@@ -109,18 +108,15 @@ function SlotMap({ slots, wanted }: { slots: Slots[]; wanted: number | null }) {
 }
 
 interface FinderProps {
-  shards: Shard[];
-  slots: Slots[];
+  overview: Overview;
   value: string;
   /** That of the key, if there is one. */
   slot: number | null;
   onChange: (key: string) => void;
 }
 
-function Finder({ shards, slots, value, slot, onChange }: FinderProps) {
+function Finder({ overview, value, slot, onChange }: FinderProps) {
   const field = useId();
-  const owner = ownerOf(slots, slot);
-  const shard = shards.find((shard) => shard.shard === owner);
   return (
     <p className="finder">
       <label htmlFor={field}>Where is the key</label>
@@ -133,14 +129,24 @@ function Finder({ shards, slots, value, slot, onChange }: FinderProps) {
         onChange={(event) => onChange(event.target.value)}
       />
       <output htmlFor={field}>
-        {value !== "" && `slot ${slot}, ${shard ? shard.name : "in no shard"}${placeOf(shard)}`}
+        {slot !== null && locationOf(overview, slot)}
+        {isAbridged(value) && "This name is cut short. The key's own page shows where it is."}
       </output>
     </p>
   );
 }
 
-function placeOf(shard: Shard | undefined): string {
-  return shard && shard.primary !== null ? `, primary on node ${shard.primary}` : "";
+/** A slot with its shard and that shard's nodes, in words. */
+export function locationOf(overview: Overview, slot: number): string {
+  const owner = ownerOf(overview.slots, slot);
+  const shard = overview.shards.find((shard) => shard.shard === owner);
+  if (!shard) {
+    return `slot ${slot}, in no shard`;
+  }
+  const primary = shard.primary === null ? "no primary" : `primary on node ${shard.primary}`;
+  const others = shard.replicas.map(({ node }) => node).filter((node) => node !== shard.primary);
+  const replicas = `${others.length === 1 ? "replica on node" : "replicas on nodes"} ${list(others.sort((a, b) => a - b))}`;
+  return `slot ${slot}, ${shard.name}, ${primary}${others.length > 0 ? `, ${replicas}` : ""}`;
 }
 
 function Shards({ overview }: { overview: Overview }) {
@@ -174,7 +180,7 @@ function Shards({ overview }: { overview: Overview }) {
                 </svg>
                 {shard.name}
                 <span className="moves">
-                  {shard.primary === null ? "no primary" : movesOf(overview, shard.shard)}
+                  {shard.primary === null && !isStarting(shard) ? "no primary" : movesOf(overview, shard.shard)}
                 </span>
               </th>
               <td className="number">{count(shard.slots)}</td>

@@ -4,6 +4,7 @@ import { bytes, count, latency, moment, some } from "./format";
 import { KeyLink } from "./keys";
 import { Guarded } from "./login";
 import { Table } from "./table";
+import { isQuoted, keyTextOf, textOf } from "./text";
 
 const KEY = {
   title: "Key",
@@ -53,7 +54,7 @@ function Lists({ top, prefix }: { top: Top; prefix: string }) {
           <Table
             rows={top.largest}
             empty="There are no keys."
-            columns={[KEY, { title: "Type", style: "wide", cell: (row) => row.type }, DATABASE, SIZE]}
+            columns={[KEY, { title: "Type", style: "wide", cell: (row) => row.type_label }, DATABASE, SIZE]}
           />
           <p className="caption quiet">
             {count(top.examined)} of {some(top.keys, "key")} examined
@@ -79,11 +80,13 @@ function Lists({ top, prefix }: { top: Top; prefix: string }) {
 }
 
 function PrefixLink({ prefix, within }: { prefix: string; within: string }) {
-  if (prefix === within) {
+  const text = textOf(prefix);
+  if (text === within) {
     return "(other keys)";
   }
-  // A text with escapes is not the prefix itself.
-  return prefix.includes("\\") ? prefix : <a href={`#top?${new URLSearchParams({ prefix })}`}>{prefix}</a>;
+  // A text in quotes is not the prefix itself.
+  const shown = keyTextOf(prefix);
+  return isQuoted(text) ? shown : <a href={`#top?${new URLSearchParams({ prefix: text })}`}>{shown}</a>;
 }
 
 export function SlowLogPage() {
@@ -101,7 +104,7 @@ export function SlowLogPage() {
               empty="No request was slow."
               columns={[
                 { title: "When", cell: (row) => moment(row.at_ms) },
-                { title: "Request", style: "data first", cell: (row) => row.arguments.join(" ") },
+                { title: "Request", style: "data first", cell: (row) => row.arguments.map(textOf).join(" ") },
                 { title: "Client", style: "data wide", cell: (row) => `${row.client} ${row.client_name}` },
                 { title: "Took", style: "number", cell: (row) => latency(row.took_us) },
               ]}

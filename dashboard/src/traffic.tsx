@@ -27,7 +27,7 @@ export function join(last: Traffic | null, answer: Traffic): Traffic {
 export function TrafficPage() {
   const { answer, error } = usePolled<Traffic>(path, EVERY_MS, join);
   const points = answer?.points ?? [];
-  const now = points.at(-1);
+  const now = error === null ? points.at(-1) : undefined;
   return (
     <>
       <section className="lead">

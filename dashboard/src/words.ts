@@ -1,12 +1,15 @@
 // What there is to say about a cluster, in sentences. The node decides what is a fault.
-import type { Group, Overview, Replica } from "./api";
-import { duration, list, some } from "./format";
+import type { Group, Overview, Replica, Shard } from "./api";
+import { duration, list, moment, some } from "./format";
 
 /** A replica that its primary has not heard for so long has missed heartbeats. */
 const SILENT_MS = 1000;
 
-/** The cluster in one sentence. */
-export function headline(overview: Overview): string {
+/** The cluster in one sentence. If the node is `lost`, the overview is the last that it sent. */
+export function headline(overview: Overview, lost = false): string {
+  if (lost) {
+    return `No news of the cluster since ${moment(overview.at_ms)}`;
+  }
   const [worst] = overview.faults;
   if (worst?.kind === "node_down") {
     const down = worst.nodes;
@@ -22,7 +25,7 @@ export function headline(overview: Overview): string {
   if (overview.orders.length > 0) {
     return "Replicas are being changed, all keys are served";
   }
-  return overview.settled ? "Everything is where it should be" : "Some replicas are missing";
+  return overview.settled ? "Everything is where it should be" : "Some slots or replicas are not in place yet";
 }
 
 /** The worst fault in a few words, for the head of every page. */
@@ -38,6 +41,11 @@ export function isHeard(replica: Replica): boolean {
 /** Whether a group's keys and bytes are known. They are 0 while none of its replicas answers. */
 export function isMeasured({ replicas }: Pick<Group, "replicas">): boolean {
   return replicas.some((replica) => replica.answers);
+}
+
+/** Whether a shard is new, and has yet to elect its first primary. That is no fault. */
+export function isStarting({ primary, slots, state, replicas }: Shard): boolean {
+  return primary === null && slots === 0 && state !== "leaving" && replicas.every((replica) => replica.answers);
 }
 
 /** How a replica does, in a word or two. */

@@ -4,11 +4,12 @@ import { Results, othersOf, rowsOf } from "../src/benchmarks";
 import { ClusterPage } from "../src/cluster";
 import { drawAll, type Box } from "../src/edges";
 import { bytes, duration, latency } from "../src/format";
-import { diskUsed } from "../src/health";
+import { diskUsage } from "../src/health";
 import { Logs, NoJobs } from "../src/jobs";
 import { Load, cellsOf } from "../src/load";
-import { rangeOf } from "../src/ranges";
+import { slotIn } from "../src/ranges";
 import { SlotsPage, pieces } from "../src/slots";
+import { bytesOf } from "../src/text";
 import { Latencies, join, minutes } from "../src/traffic";
 import { sampleBalance, sampleBenchmarks, sampleJob, sampleJobs, sampleOverview, sampleTraffic } from "./samples";
 
@@ -33,6 +34,16 @@ test("a shard of which no replica answers is not shown as empty", () => {
   }
 });
 
+test("a shard before its first election is no fault", () => {
+  const shards = sampleOverview.shards.map((shard) => {
+    const replicas = shard.replicas.map((replica) => ({ ...replica, role: "replica", answers: true, behind: null }));
+    return { ...shard, primary: null, slots: 0, replicas };
+  });
+  for (const Page of [ClusterPage, SlotsPage]) {
+    expect(renderToStaticMarkup(<Page overview={{ ...sampleOverview, shards }} />)).not.toContain("no primary");
+  }
+});
+
 test("a draining node is drained once it has no replica", () => {
   const nodes = sampleOverview.nodes.map((node) => ({ ...node, state: "draining" }));
   expect(renderToStaticMarkup(<ClusterPage overview={{ ...sampleOverview, nodes }} />)).not.toContain("drained");
@@ -43,9 +54,11 @@ test("a draining node is drained once it has no replica", () => {
   expect(page).toMatch(/node 1<.a><.th><td>drained<.*node 2<.a><.th><td>draining</);
 });
 
-test("the free space of all nodes on a disk counts as free", () => {
-  const disk = { disk_total_bytes: 100, disk_free_bytes: 20 };
-  expect([0, 1, 3, 6].map((nodes_here) => diskUsed({ ...disk, nodes_here }))).toEqual([80, 80, 40, 0]);
+test("a disk's reserved blocks are not used, and the free space of all its nodes is free", () => {
+  const sizes = { disk_total_bytes: 100, disk_used_bytes: 20, disk_free_bytes: 20 };
+  const of = (nodes_here: number) => diskUsage({ ...sampleOverview.nodes[0]!.resources!, ...sizes, nodes_here });
+  expect([0, 1, 3].map((nodes) => of(nodes).share)).toEqual([0.5, 0.5, 0.25]);
+  expect(of(3).text).toBe("20 bytes of 80 bytes");
 });
 
 test("catch-ups and moves show bytes, rate and time left", () => {
@@ -95,8 +108,10 @@ test("shards are shown by their ranges, and a key is found in its range", () => 
   }
   expect(renderToStaticMarkup(<ClusterPage overview={overview} />)).not.toContain("CRC16");
   expect(renderToStaticMarkup(<ClusterPage overview={sampleOverview} />)).toContain("CRC16");
-  expect(["hz", "i", "é"].map((key) => rangeOf(overview, key)?.slot)).toEqual([7, 9, 9]);
-  expect(rangeOf(sampleOverview, "i")).toBeUndefined();
+  expect(["hz", "i", "é"].map((key) => slotIn(overview, 0, bytesOf(key)))).toEqual([7, 9, 9]);
+  expect(slotIn(overview, 1, bytesOf("foo"))).toBe(12182);
+  const redacted = ranges.map((range) => ({ ...range, from_hex: "redacted" }));
+  expect(slotIn({ ...overview, ranges: redacted }, 0, bytesOf("i"))).toBeNull();
 });
 
 test("both shards of a move are marked, and none without a move", () => {
@@ -139,7 +154,7 @@ test("a chart has the numbers of its file", () => {
     const reference = othersOf(sampleBenchmarks, newest)[0];
     const rows = rowsOf(newest.points, reference?.points ?? []);
     expect(rows.map((row) => row.nodes)).toEqual([1, 3, 5, 10]);
-    expect(rows[1]?.shown).toBe(newest.points[1]);
+    expect(newest.points[1]).toMatchObject(rows[1]!.shown!);
     expect(rows[1]?.other?.reads_per_second).toBe(42000);
   }
 });
@@ -177,7 +192,7 @@ test("the first job goes to a node that answers, where clients go", () => {
   expect(first && others[0]).toBeDefined();
   if (first && others[0]) {
     const page = renderToStaticMarkup(<NoJobs nodes={[{ ...first, answers: false }, { ...others[0], answers: true }]} />);
-    expect(page).toContain(`mr run --cluster ${others[0].client} --secret-file secret`);
+    expect(page).toContain(`kv://${others[0].client}/?match=`);
   }
 });
 

@@ -1,5 +1,7 @@
 import { expect, test } from "vitest";
-import { slotOf } from "../src/slot";
+import { slotOf as slotOfBytes } from "../src/slot";
+
+const slotOf = (key: string): number => slotOfBytes(new TextEncoder().encode(key));
 
 test("a key is in the slot that CLUSTER KEYSLOT says", () => {
   expect(slotOf("123456789")).toBe(12739);

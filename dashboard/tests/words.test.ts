@@ -25,7 +25,7 @@ test("a dead node is named, and that its keys are served", () => {
 
 test("the worst fault makes the headline", () => {
   const summary = "NO PRIMARY for shard 2";
-  const worst = { kind: "no_primary", severity: "critical", summary, details: [], nodes: [], remedy: "" };
+  const worst = { kind: "no_primary", severity: "critical", summary, details: [], nodes: [], remedy: "", steps: [] };
   expect(headline({ ...sampleOverview, faults: [worst, ...sampleOverview.faults] })).toBe("No primary for shard 2");
 });
 

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::credentials::{PROOF_HEADER, login_header, proof_header, prove};
 use crate::http::{Failure, Request, Response};
+use crate::ports::with_port;
 use crate::runtime::wait;
 
 /// The timeout for a request that a node answers without any other node.
@@ -66,6 +67,16 @@ impl Error {
             Self::Several(errors) => errors.iter().any(Self::is_denied),
             _ => matches!(self, Self::Status(401 | 403, _)),
         }
+    }
+
+    /// Returns the HTTP address that a node has named, if the request went to its port for Redis clients.
+    #[must_use]
+    pub fn http_address(&self) -> Option<String> {
+        let Self::RedisPort(address, reply) = self else {
+            return None;
+        };
+        let (_, port) = reply.rsplit_once("HTTP is on port ")?;
+        Some(with_port(address, port.parse().ok()?))
     }
 }
 

@@ -4,6 +4,7 @@
 //! since other programs may set variables that begin with `KVORUM_`.
 
 use clap::Command;
+use kvorum_server::control::health::START_COMMANDS;
 
 /// Returns a warning for each `KVORUM_` variable that no command reads. Values are left out: one may be a
 /// password.
@@ -11,6 +12,7 @@ pub(crate) fn warnings(binary: &Command) -> Vec<String> {
     let warning = |name: &str, value: &str| {
         let is_unknown = name.starts_with("KVORUM_")
             && !is_read_by(binary, name)
+            && name != START_COMMANDS
             && !is_for_tests(name)
             && !is_service_link(name, value);
         is_unknown.then(|| {

@@ -5,30 +5,34 @@
 //! that ends: each holds the other end of a pipe as its standard input.
 
 mod certificates;
+mod commands;
 mod founding;
 mod protection;
 mod readiness;
 mod router;
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_base::words::counted;
+use kvorum_secret::without_credentials;
 use kvorum_server::addresses::known_nodes;
 use kvorum_server::config::{
     HTTP_PORT_OFFSET, Interval, NodeOptions, PEER_PORT_OFFSET, REDIS_PORT_OFFSET,
     REPLICA_PORT_OFFSET, SENTINEL_NAME, SENTINEL_PORT_OFFSET,
 };
 use kvorum_server::control::client::get;
+use kvorum_server::control::health::START_COMMANDS;
 use kvorum_server::control::status::ProcessStatus;
-use kvorum_server::disk::{make_dir, private_file};
+use kvorum_server::disk::make_dir;
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use kvorum_server::secrets::SECRET_FILE;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::certificates::Certificates;
+use self::commands::{command_line, process_of};
 use self::founding::FoundingSecret;
 use self::readiness::Ready;
 use self::router::RouterProcess;
@@ -91,6 +95,10 @@ pub(crate) struct Options {
     /// Encrypt all connections, with certificates that the command creates in DIR/tls
     #[arg(long)]
     tls: bool,
+    /// Password that clients must send. Repeat it at every start. Prefer the variable, since other users can
+    /// see a process's flags
+    #[arg(long, env = "KVORUM_PASSWORD", value_name = "TEXT")]
+    password: Option<String>,
     /// Number of cores that each node, and the router, may keep busy [default: the cores of this
     /// process, divided by the number of nodes]
     #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
@@ -139,6 +147,7 @@ impl Options {
             sentinel: false,
             supervise: false,
             tls: false,
+            password: None,
             threads: Some(1),
             backup_to: None,
             journal_every: None,
@@ -214,6 +223,7 @@ struct Node {
 
 pub(crate) fn run(mut options: Options) -> Result<(), String> {
     check(&options)?;
+    options.password = options.password.filter(|password| !password.is_empty());
     protection::keep(&mut options)?;
     crate::runtime()?.block_on(async {
         let mut cluster = Cluster::new(options)?;
@@ -318,12 +328,12 @@ fn spread_keys(keys: Keys, http: &[String]) -> Result<(), String> {
     }
 }
 
-/// Returns the nodes' credentials and configuration file, which they find through this process's environment.
-fn inherited_options() -> Result<NodeOptions, String> {
+/// Returns the nodes' credentials and configuration file, which they find through their environment.
+fn inherited_options(options: &Options) -> Result<NodeOptions, String> {
     let file = |name| std::env::var_os(name).map(PathBuf::from);
     let options = NodeOptions {
         config: file("KVORUM_CONFIG"),
-        password: std::env::var("KVORUM_PASSWORD").ok(),
+        password: options.password.clone(),
         aclfile: file("KVORUM_ACLFILE"),
         secret_file: file("KVORUM_SECRET_FILE"),
         ..NodeOptions::default()
@@ -417,6 +427,9 @@ impl Cluster {
             status += &format!(" --tls-ca {}", certificates.authority());
             scheme = "https";
         }
+        if self.options.password.is_some() {
+            client += " --askpass";
+        }
         println!("{client}   connects to the cluster; {status}   shows its state");
         println!("dashboard   {scheme}://{http}/");
         loop {
@@ -428,7 +441,7 @@ impl Cluster {
     /// Starts all processes, and returns when the cluster serves clients.
     pub(crate) async fn begin(&mut self) -> Result<Ready, String> {
         let dirs: Vec<PathBuf> = self.nodes.iter().map(|node| node.dir.clone()).collect();
-        let founding = FoundingSecret::write(&self.options.dir, &dirs)?;
+        let founding = FoundingSecret::write(&self.options, &dirs)?;
         for place in 0..self.nodes.len() {
             self.start(place, founding.as_ref())?;
         }
@@ -440,7 +453,7 @@ impl Cluster {
         drop(founding);
         if let Some(router) = &mut self.router {
             router.copy_secret(self.nodes.iter().map(|node| &*node.dir))?;
-            router.start(&self.program, &self.options.dir)?;
+            router.start(&self.program, &self.options)?;
         }
         let ready = self.wait_until_ready(&http).await?;
         if let Some(keys) = self.options.keys {
@@ -460,6 +473,23 @@ impl Cluster {
         running.collect()
     }
 
+    /// Returns the value of [`START_COMMANDS`], with which the dashboard says how to start a dead process.
+    fn start_commands(&self) -> String {
+        let nodes = self
+            .nodes
+            .iter()
+            .map(|node| (node.http(), node.arguments()));
+        let router = self
+            .router
+            .iter()
+            .map(|router| (router.http(), router.arguments()));
+        let commands = nodes.chain(router).map(|(http, arguments)| {
+            let line = command_line(&self.program, &self.options, arguments);
+            (http, without_credentials(&line))
+        });
+        serde_json::Value::from_iter(commands).to_string()
+    }
+
     fn say(&self, text: &str) {
         if !self.options.quiet {
             println!("{text}");
@@ -467,9 +497,11 @@ impl Cluster {
     }
 
     fn start(&mut self, place: usize, founding: Option<&FoundingSecret>) -> Result<(), String> {
+        let start_commands = self.start_commands();
         let node = &mut self.nodes[place];
-        let log_path = self.options.dir.join(format!("node-{}.log", node.number));
-        let child = process_of(&self.program, &log_path)?
+        let log = format!("node-{}.log", node.number);
+        let child = process_of(&self.program, &self.options, &log)?
+            .env(START_COMMANDS, start_commands)
             .args(node.arguments())
             .envs(founding.map(|founding| ("KVORUM_SECRET_FILE", &founding.file)))
             .arg("--stop-with-stdin")
@@ -562,7 +594,7 @@ impl Cluster {
                 if self.options.supervise {
                     node.restart_at = Some(Instant::now() + RESTART_PAUSE);
                 } else {
-                    let line = command_line(&self.program, node.arguments());
+                    let line = command_line(&self.program, &self.options, node.arguments());
                     println!("start it again with: {line}");
                 }
             }
@@ -594,12 +626,12 @@ impl Cluster {
             if self.options.supervise {
                 router.restart_at = Some(Instant::now() + RESTART_PAUSE);
             } else {
-                let line = command_line(&self.program, router.arguments());
+                let line = command_line(&self.program, &self.options, router.arguments());
                 println!("start it again with: {line}");
             }
         }
         if router.restart_at.is_some_and(|at| at <= Instant::now()) {
-            router.start(&self.program, &self.options.dir)?;
+            router.start(&self.program, &self.options)?;
         }
         Ok(())
     }
@@ -669,50 +701,5 @@ impl Node {
     fn is_running(&mut self) -> bool {
         self.ended();
         self.child.is_some()
-    }
-}
-
-/// Builds a child process whose output goes to a log file. The child does not inherit the TLS environment
-/// variables, which may be meant for client tools: only `--tls` configures its TLS.
-fn process_of(program: &Path, log_path: &Path) -> Result<Command, String> {
-    let log = private_file().append(true).open(log_path);
-    let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
-    let log_too = log.try_clone().map_err(|error| error.to_string())?;
-    let mut command = Command::new(program);
-    command.stdin(Stdio::piped()).stdout(log).stderr(log_too);
-    for name in kvorum_tls::settings::VARIABLES {
-        command.env_remove(name);
-    }
-    Ok(command)
-}
-
-/// Formats a command for pasting into a shell.
-fn command_line(program: &Path, arguments: impl IntoIterator<Item = String>) -> String {
-    std::iter::once(program.display().to_string())
-        .chain(arguments)
-        .map(|word| quoted(&word))
-        .collect::<Vec<_>>()
-        .join(" ")
-}
-
-/// Quotes an argument for a shell, if needed.
-fn quoted(word: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,+@%".contains(&byte);
-    if !word.is_empty() && word.bytes().all(plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', "'\\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn words_are_quoted_where_a_shell_would_split_them() {
-        assert_eq!(quoted("/a/b-1"), "/a/b-1");
-        assert_eq!(quoted("/a b"), "'/a b'");
-        assert_eq!(quoted("it's"), "'it'\\''s'");
-        assert_eq!(quoted(""), "''");
     }
 }

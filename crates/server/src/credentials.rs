@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
@@ -31,6 +32,10 @@ static USERS: Mutex<Option<Arc<Users>>> = Mutex::new(None);
 
 pub(crate) const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). \
     For kvorum's tools set KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
+
+const WRONG_LOGIN: &str = "The user name or password is wrong.";
+/// The size limit of the text of a refusal.
+const REFUSAL_BYTES_MAX: usize = 4096;
 
 /// The header with the dashboard's login, in the form of Basic authentication. It overrides `Authorization`.
 const DASHBOARD_LOGIN: &str = "x-kvorum-login";
@@ -75,6 +80,38 @@ pub(crate) async fn require_login(request: Request, next: Next) -> Response {
         false => NEEDS_LOGIN,
     };
     (StatusCode::UNAUTHORIZED, CHALLENGE, reason).into_response()
+}
+
+/// Answers the dashboard's form: succeeds if the request has the password of its user.
+pub(crate) async fn check_login(headers: HeaderMap) -> Response {
+    let (user, password) = login_of(&headers);
+    match users().map(|users| users.admits(&user, &password)) {
+        Some(true) => StatusCode::NO_CONTENT.into_response(),
+        Some(false) => (StatusCode::UNAUTHORIZED, CHALLENGE, WRONG_LOGIN).into_response(),
+        None => (StatusCode::SERVICE_UNAVAILABLE, "this node is starting\n").into_response(),
+    }
+}
+
+/// Middleware that begins a demand for a login with [`WRONG_LOGIN`], if the request had a wrong one.
+pub(crate) async fn name_wrong_login(request: Request, next: Next) -> Response {
+    let (user, password) = login_of(request.headers());
+    let is_browser = is_browser(request.headers());
+    let response = next.run(request).await;
+    let is_wrong = response.status() == StatusCode::UNAUTHORIZED
+        && (user != b"default" || !password.is_empty())
+        && users().is_some_and(|users| !users.admits(&user, &password));
+    if !is_wrong {
+        return response;
+    }
+    let (mut parts, body) = response.into_parts();
+    parts.headers.remove(header::CONTENT_LENGTH);
+    let demand = to_bytes(body, REFUSAL_BYTES_MAX).await.unwrap_or_default();
+    // A tool's user also needs the demand, which names the flags.
+    let text = match is_browser || demand == WRONG_LOGIN {
+        true => WRONG_LOGIN.to_owned(),
+        false => format!("{WRONG_LOGIN} {}", String::from_utf8_lossy(&demand)),
+    };
+    Response::from_parts(parts, Body::from(text))
 }
 
 /// Middleware that removes the [`CHALLENGE`] from responses to browsers.

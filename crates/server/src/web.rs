@@ -36,7 +36,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
 use crate::control::lock;
-use crate::credentials::{challenge_no_browser, require_login};
+use crate::credentials::{challenge_no_browser, name_wrong_login, require_login};
 use crate::logs::Logs;
 use crate::process::DESCRIPTORS_BESIDE_CLIENTS;
 use crate::sockets::accept::{
@@ -75,7 +75,9 @@ pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
         true => pages.layer(from_fn(require_login)),
         false => pages,
     };
-    pages.layer(from_fn(challenge_no_browser))
+    pages
+        .layer(from_fn(name_wrong_login))
+        .layer(from_fn(challenge_no_browser))
 }
 
 /// Starts the control thread, which serves `pages` and runs the future `beside` concurrently.

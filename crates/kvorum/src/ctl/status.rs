@@ -29,8 +29,8 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
         let routers = routers(&survey);
         let facts = facts_with_lag(&survey, &routers);
         println!("{}", headline::lines(&survey, &facts).join("\n"));
-        facts
-            .faults()
+        let faults = facts.faults();
+        faults
             .iter()
             .filter(|fault| !has_own_lines(fault.kind))
             .for_each(print_fault);
@@ -45,6 +45,12 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
         }
         for outsider in &survey.outsiders {
             println!("  {}", summary::outsider_line(&survey, outsider));
+        }
+        for step in faults.iter().flat_map(|fault| &fault.steps) {
+            println!("  {}:", step.text);
+            for line in step.command.lines() {
+                println!("    {}", kvorum_client::printable(line));
+            }
         }
     }
     match survey.all().any(|answer| answer.status.is_some()) {

@@ -3,6 +3,7 @@
 use clap::Args;
 use kvorum_server::control::client;
 use kvorum_server::control::data::top::{self, COUNT_MAX, Top};
+use kvorum_server::control::data::type_label;
 
 use super::cluster::{Access, print_json};
 use super::summary::amount;
@@ -38,15 +39,15 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     );
     let largest = top.largest.iter().map(|key| {
         format!(
-            "{:>10}  {:<6}  {:>2}  {}",
+            "{:>10}  {:<12}  {:>2}  {}",
             amount(key.bytes),
-            key.kind,
+            type_label(&key.kind),
             key.database,
             key.key
         )
     });
     let title = format!("\nLargest keys ({} of {} examined)", top.examined, top.keys);
-    print_table(&title, "      size  type    db  key", largest);
+    print_table(&title, "      size  type          db  key", largest);
     let prefixes = top.prefixes.iter().map(|row| {
         let (size, share) = (
             amount(row.bytes),

@@ -6,7 +6,7 @@ use kvorum_server::disk::{make_dir, replace_file};
 use kvorum_tls::authority::Authority;
 use kvorum_tls::{Settings, Tls, report_on_stderr};
 
-use super::quoted;
+use super::commands::quoted;
 
 /// The names under which this machine reaches itself.
 const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

@@ -37,12 +37,12 @@ pub(super) fn keep(options: &mut Options) -> Result<(), String> {
         ));
     } else if marker.exists() && !has_password(options)? {
         return Err(format!(
-            "{} ran with a password: set KVORUM_PASSWORD. To run it without that password, remove {}",
+            "{} ran with a password: set KVORUM_PASSWORD or give --password. To run it without that password, remove {}",
             dir.display(),
             marker.display()
         ));
     }
-    let (path, inherited) = (dir.join(BACKUPS_FILE), inherited_options()?);
+    let (path, inherited) = (dir.join(BACKUPS_FILE), inherited_options(options)?);
     options.backup_to = options.backup_to.take().or(inherited.backup_to);
     options.journal_every = options.journal_every.or(inherited.journal_every);
     if let Some(earlier) = read_backups(&path)? {
@@ -100,7 +100,7 @@ fn read_backups(path: &Path) -> Result<Option<Backups>, String> {
 
 /// Returns true if all nodes demand a login of their clients.
 fn has_password(options: &Options) -> Result<bool, String> {
-    let inherited = inherited_options()?;
+    let inherited = inherited_options(options)?;
     for number in 1..=options.nodes {
         if inherited.is_open(&node_dir(&options.dir, number))? {
             return Ok(false);

@@ -9,6 +9,8 @@ use kvorum_server::control::client::get;
 use kvorum_server::disk::replace_file;
 use kvorum_server::router::http::RouterReport;
 
+use super::Options;
+use super::commands::process_of;
 use crate::directory::newest_secrets;
 
 pub(super) struct RouterProcess {
@@ -54,8 +56,8 @@ impl RouterProcess {
             .map_err(|error| format!("cannot write {}: {error}", self.secret_file.display()))
     }
 
-    pub(super) fn start(&mut self, program: &Path, dir: &Path) -> Result<(), String> {
-        let child = super::process_of(program, &dir.join("router.log"))?
+    pub(super) fn start(&mut self, program: &Path, options: &Options) -> Result<(), String> {
+        let child = process_of(program, options, "router.log")?
             .args(self.arguments())
             .arg("--stop-with-stdin")
             .spawn()
@@ -69,6 +71,10 @@ impl RouterProcess {
         self.child = Some(child);
         self.restart_at = None;
         Ok(())
+    }
+
+    pub(super) fn http(&self) -> String {
+        format!("127.0.0.1:{}", self.port + 1)
     }
 
     /// Returns the arguments with which a user could start the router by hand.
@@ -87,8 +93,7 @@ impl RouterProcess {
 
     /// Checks that our own router process answers, and can forward requests to nodes.
     pub(super) fn ready(&self) -> Result<(), String> {
-        let http = format!("127.0.0.1:{}", self.port + 1);
-        let report: RouterReport = get(&http, "/api/v1/status")?;
+        let report: RouterReport = get(&self.http(), "/api/v1/status")?;
         if self.child.as_ref().map(Child::id) != Some(report.pid) {
             return Err("another process answers on its port".to_owned());
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use crate::coordinator::{AttemptId, Coordinator, Effect, Event, Outcome, Phase, Rules, WorkerId};
 use crate::counters::{Counters, SKIPPED_RECORDS};
@@ -15,6 +15,7 @@ use crate::host::workers::{Recipe, Workers};
 use crate::host::{Begun, Report, resume};
 use crate::input::split::{Chunk, Split};
 use crate::job::Job;
+use crate::keys::reporter::Reporter;
 use crate::keys::view::Keeper;
 use crate::keys::write::Exporter;
 use crate::logs::{self, Logs};
@@ -51,6 +52,7 @@ struct Driver {
     connections: BTreeMap<WorkerId, Connection>,
     workers: Workers,
     progress: Progress,
+    reporter: Reporter,
     logs: Logs,
     checksums: BTreeMap<String, u32>,
     began: Instant,
@@ -81,7 +83,7 @@ pub(crate) fn run(
     let Begun {
         layout,
         mut job,
-        ledger,
+        mut ledger,
         records,
     } = begun;
     if matches!(ledger, Ledger::File(_)) {
@@ -97,6 +99,8 @@ pub(crate) fn run(
     let splits = std::mem::take(&mut job.splits);
     job.maps = splits.len() as u32;
     let keeper = Keeper::start(&splits);
+    let id = ledger.lease().map(|lease| lease.store().1.clone());
+    let reporter = Reporter::start(id, &job, &splits);
     let (maps, reduces) = (splits.len() as u32, job.partitioner.count());
     let (planted, mut effects) = (Planted::default(), Vec::new());
     let coordinator = Coordinator::new(maps, reduces, rules(&job), planted, &records, &mut effects);
@@ -121,6 +125,7 @@ pub(crate) fn run(
         connections: BTreeMap::new(),
         workers,
         progress,
+        reporter,
         logs: Logs::default(),
         checksums,
         began: Instant::now(),
@@ -185,6 +190,7 @@ impl Driver {
                 self.events.push(Event::Tick);
                 self.workers.replace_dead()?;
                 self.progress.show(&self.coordinator.status());
+                self.reporter.report(self.standing(), None);
                 if self.ledger.lease().is_some_and(|lease| lease.is_due()) {
                     self.renew()?;
                 }
@@ -194,9 +200,10 @@ impl Driver {
         Ok(())
     }
 
-    /// Renews the coordinator's lease in the store, and checks for a kill or a takeover. Only in a cluster.
-    fn renew(&mut self) -> Result<()> {
-        let standing = Standing {
+    fn standing(&self) -> Standing {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Standing {
+            began_ms: now.saturating_sub(self.began.elapsed()).as_millis() as u64,
             epoch: self.coordinator.epoch(),
             address: self.address.clone(),
             program: self.job.program_name().to_owned(),
@@ -204,7 +211,12 @@ impl Driver {
             workers: self.connections.len() as u32,
             seconds: self.began.elapsed().as_secs_f64(),
             ..Standing::of(self.coordinator.status())
-        };
+        }
+    }
+
+    /// Renews the coordinator's lease in the store, and checks for a kill or a takeover. Only in a cluster.
+    fn renew(&mut self) -> Result<()> {
+        let standing = self.standing();
         let Some(lease) = self.ledger.lease() else {
             return Ok(());
         };
@@ -583,6 +595,7 @@ impl Driver {
             },
             Some(Outcome::Deposed) | None => return Ok(()),
         };
+        self.reporter.report(self.standing(), Some(finish.clone()));
         match self.ledger.lease() {
             Some(lease) => lease.finish(&finish),
             None => Ok(()),

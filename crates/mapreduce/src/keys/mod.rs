@@ -13,6 +13,7 @@
 
 pub(crate) mod moment;
 pub(crate) mod read;
+pub(crate) mod reporter;
 pub(crate) mod target;
 pub(crate) mod url;
 pub(crate) mod view;

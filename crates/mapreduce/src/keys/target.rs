@@ -45,7 +45,7 @@ pub(crate) struct Conflicts {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Target {
     /// The output URL as the user gave it: `kv://HOST:PORT/?prefix=PREFIX`.
-    url: String,
+    pub(super) url: String,
     /// The unique name prefix of this job's fencing tokens, which block the writes of a replaced coordinator.
     pub(super) job: String,
     /// When the cluster forgets this job's fencing tokens and refuses its writes, in Unix milliseconds.

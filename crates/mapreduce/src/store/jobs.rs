@@ -38,6 +38,9 @@ pub(crate) struct Standing {
     /// The second, speculative attempts for slow tasks that this coordinator has assigned.
     #[serde(default)]
     pub(crate) backups: u32,
+    /// When this coordinator began, in Unix milliseconds; 0 if that is not known.
+    #[serde(default)]
+    pub(crate) began_ms: u64,
     /// How long this coordinator has worked for the job.
     #[serde(default)]
     pub(crate) seconds: f64,

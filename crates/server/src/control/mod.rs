@@ -85,11 +85,12 @@ pub struct ControlState {
     /// This node's recent traffic samples.
     history: Mutex<History>,
     /// The cached traffic of the whole cluster.
-    traffic: LastTraffic,
+    traffic: tokio::sync::Mutex<LastTraffic>,
     poller: Poller,
     vitals: Mutex<vitals::Vitals>,
     timeline: Mutex<timeline::Notes>,
     last_timeline: timeline::LastTimeline,
+    job_reports: data::job_reports::JobReports,
     /// Permits that limit the number of HTTP event streams open at once.
     watchers: Arc<Semaphore>,
     /// Permits for reading benchmark results or key sizes.
@@ -155,11 +156,12 @@ impl ControlState {
             removal: OnceLock::new(),
             backup_failure: Mutex::default(),
             history: Mutex::default(),
-            traffic: LastTraffic::default(),
+            traffic: tokio::sync::Mutex::default(),
             poller: Poller::default(),
             vitals: Mutex::default(),
             timeline: Mutex::default(),
             last_timeline: timeline::LastTimeline::default(),
+            job_reports: data::job_reports::JobReports::default(),
             watchers: Arc::new(Semaphore::new(api::WATCHERS_MAX)),
             readers: Permits::new(api::READERS_MAX),
             orders: Mutex::default(),
@@ -181,7 +183,6 @@ impl ControlState {
             memory.keep(cluster);
         }
         *lock(&self.cluster) = cluster.map(|state| self.with_moved(state));
-        lock(&self.history).keep(Instant::now(), &status);
         *lock(&self.published) = Some((Instant::now(), Arc::new(status)));
     }
 

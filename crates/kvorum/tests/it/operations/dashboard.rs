@@ -13,7 +13,7 @@ use crate::requests::routers::Router;
 use crate::security::users::{logged_in, say};
 use crate::support::browser::Browser;
 use crate::support::nodes::{Node, cluster_of};
-use crate::support::process::{TempDir, succeeds};
+use crate::support::process::{TempDir, succeeds, wait_for};
 use crate::support::resp::Client;
 use crate::topology::moves::wait_until_settled;
 use crate::transactions::connect;
@@ -93,9 +93,7 @@ fn every_page_shows_a_live_cluster_and_a_node_that_dies() {
 pub(crate) fn look_at(browser: &mut Browser, page: &str) {
     for (width, is_dark) in POLLS {
         browser.look(*width, *is_dark);
-        // Two frames: one to lay out, one to draw what was measured in it.
-        let drawn = "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(0))))";
-        browser.evaluate(drawn);
+        browser.wait_for_frames();
         let needed = browser.evaluate("document.documentElement.scrollWidth");
         assert!(
             needed.as_u64() <= Some(u64::from(*width)),
@@ -158,6 +156,18 @@ pub(crate) fn go(browser: &mut Browser, page: &str, text: &str) {
     browser.wait_for_text(text);
 }
 
+pub(crate) fn says(browser: &mut Browser, text: &str) -> bool {
+    browser.evaluate(&format!("document.body.innerText.includes({text:?})")) == true
+}
+
+/// The text of the first element that matches a CSS selector, once there is one.
+pub(super) fn text_of(browser: &mut Browser, selector: &str) -> String {
+    wait_for(selector, || {
+        let text = browser.evaluate(&format!("document.querySelector({selector:?})?.innerText"));
+        text.as_str().map(str::to_owned)
+    })
+}
+
 pub(crate) fn click(browser: &mut Browser, label: &str) {
     browser.wait_for_text(label);
     let all = "[...document.querySelectorAll('main a, main button')]";
@@ -192,24 +202,18 @@ fn keys_need_a_login_and_stay_text() {
     say(client, "SET salary:1 5000");
     browser.open(&format!("http://{}/#keys", nodes[0].http()));
     log_in(&mut browser, "shop", "wrong");
-    browser.wait_for_text("Refused for shop");
+    browser.wait_for_text("The user name or password is wrong.");
     look_at(&mut browser, "login");
     log_in(&mut browser, "shop", "cart");
     browser.wait_for_text(MARKUP);
-    assert_eq!(
-        browser.evaluate("document.body.innerText.includes('salary')"),
-        false
-    );
+    assert!(!says(&mut browser, "salary"));
     click(&mut browser, &format!("shop:{MARKUP}"));
     browser.wait_for_text(&format!("{MARKUP}!"));
     look_at(&mut browser, "value");
     go(&mut browser, "slowlog", "NOPERM");
     log_in(&mut browser, "", "sésame");
     browser.wait_for_text(&format!("HSET shop:{MARKUP}"));
-    assert_eq!(
-        browser.evaluate("document.body.innerText.includes('HSCAN')"),
-        false
-    );
+    assert!(!says(&mut browser, "HSCAN"));
     look_at(&mut browser, "slowlog");
     say(
         client,

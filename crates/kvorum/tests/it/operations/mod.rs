@@ -2,6 +2,8 @@
 
 mod bench;
 pub(crate) mod dashboard;
+mod dashboard_first_visit;
+mod dashboard_outages;
 mod examples;
 pub(crate) mod health;
 mod insight;

@@ -3,10 +3,12 @@
 use std::fs;
 use std::process::Stdio;
 
+use kvorum_server::control::client::post;
+
 use super::protection::{LOGIN, PASSWORD, with_private_bound};
 use super::users::{logged_in, say, status_of};
 use crate::clients::libraries::run;
-use crate::operations::dashboard::{click, go, log_in, look_at};
+use crate::operations::dashboard::{click, go, log_in, look_at, says};
 use crate::support::browser::Browser;
 use crate::support::process::{Running, TempDir, free_port, kvorum, wait_for};
 use crate::topology::cluster::Up;
@@ -73,10 +75,6 @@ fn jobs_are_shown_to_users_who_may_read_all_keys() {
     }
 }
 
-fn says(browser: &mut Browser, text: &str) -> bool {
-    browser.evaluate(&format!("document.body.innerText.includes({text:?})")) == true
-}
-
 #[test]
 #[ignore = "needs Chromium"]
 fn one_login_serves_all_pages_and_one_logout_ends_it() {
@@ -139,7 +137,7 @@ fn the_same_login_opens_a_dashboard_that_shows_nothing_without_one() {
     browser.open(&format!("http://127.0.0.1:{}/", port + 201));
     browser.wait_for_text("a user who may call INFO");
     log_in(&mut browser, "", "guess");
-    browser.wait_for_text("Refused for default");
+    browser.wait_for_text("The user name or password is wrong.");
     log_in(&mut browser, "", "word");
     browser.wait_for_text("Everything is where it should be");
     go(&mut browser, "health", "became primary of shard 1");
@@ -148,4 +146,39 @@ fn the_same_login_opens_a_dashboard_that_shows_nothing_without_one() {
     click(&mut browser, "Log out default");
     browser.wait_for_text("Not logged in");
     assert!(!says(&mut browser, "salary") && !says(&mut browser, "seen from node"));
+}
+
+#[test]
+fn reports_of_jobs_need_a_login_and_are_shown_to_readers_of_all_keys() {
+    let (dir, port) = (TempDir::new(), free_port(1));
+    let (flags, http) = (["--router-port=0", "--password=word"], port + 201);
+    let _up = Up::launch_in(&[("KVORUM_HTTP_LOGIN", "true")], &dir, port, 1, &flags);
+    let admin = &mut logged_in(port + 151, "word");
+    assert_eq!(say(admin, "ACL SETUSER shop on >s ~* +@all"), "OK");
+    assert_eq!(say(admin, "ACL SETUSER eye on >see +info"), "OK");
+    logged_in(port + 151, "eye see");
+    fs::write(dir.path().join("in"), "a\n").expect("written");
+    let output = format!("--output=kv://127.0.0.1:{}/?prefix=count:", port + 1);
+    let mut job = kvorum(&["mr", "run", "--app=wc", "--input=in", &output]);
+    job.envs([("KVORUM_USER", "shop"), ("KVORUM_PASSWORD", "s")]);
+    run(job.current_dir(dir.path())).expect("a job");
+    wait_for("the job", || {
+        status_of(http, "/api/v1/jobs", LOGIN).find("succeeded")
+    });
+    // `eye:see`.
+    for login in ["", "ZXllOnNlZQ=="] {
+        for path in ["/api/v1/jobs", "/api/v1/admin/job-reports"] {
+            let page = status_of(http, path, login);
+            assert!(
+                page[9..].starts_with("40") && !page.contains("count:"),
+                "{page}"
+            );
+        }
+    }
+    let (address, report) = (
+        format!("127.0.0.1:{http}"),
+        serde_json::json!({"job": "forged"}),
+    );
+    let sent = post::<()>(&address, "/api/v1/admin/job-reports", &report, None);
+    assert!(sent.expect_err("no login").is_denied());
 }

@@ -196,6 +196,43 @@ fn up_refuses_to_drop_the_password_or_tls() {
 }
 
 #[test]
+fn up_takes_a_password_and_shows_it_nowhere() {
+    let help = succeeds(&["up", "--help"]);
+    assert!(
+        help.contains("--password") && help.contains("KVORUM_PASSWORD"),
+        "{help}"
+    );
+    let (dir, port) = (TempDir::new(), free_port(4));
+    let router = format!("--router-port={}", port + 3);
+    for _start in 0..2 {
+        let up = Up::launch(&dir, port, 1, &[&router, "--password=open sesame"]);
+        for port in [port + 151, port + 3] {
+            let client = &mut connect(port);
+            assert!(say(client, "PING").starts_with("NOAUTH"));
+            assert_eq!(
+                client.query(&["AUTH", "open sesame"]).expect("a reply"),
+                ok()
+            );
+        }
+        let pid = up.status(1).expect("a status").pid;
+        let flags = fs::read_to_string(format!("/proc/{pid}/cmdline"));
+        let status = status_of(port + 201, "/api/v1/status", "");
+        for text in [flags.expect("its flags"), status, up.said()] {
+            assert!(text.contains("node") && !text.contains("sesame"), "{text}");
+        }
+        let cluster = format!("--cluster=127.0.0.1:{}", port + 201);
+        let said = refused(&["ctl", &cluster, "top", "--password=guess"]);
+        assert!(
+            said.contains("The user name or password is wrong."),
+            "{said}"
+        );
+        up.interrupt();
+    }
+    let said = refusal_of_up(&[], &dir, port, &["--password="]);
+    assert!(said.contains("give --password"), "{said}");
+}
+
+#[test]
 fn up_counts_the_password_of_an_acl_file_and_of_stored_users() {
     let (dir, port) = (TempDir::new(), free_port(1));
     let (file, flags) = (dir.path().join("users.acl"), ["--router-port=0"]);

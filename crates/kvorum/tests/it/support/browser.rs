@@ -173,6 +173,12 @@ impl Browser {
         }
     }
 
+    /// Waits for two frames: one to lay out, one to draw what was measured in it.
+    pub(crate) fn wait_for_frames(&mut self) {
+        let drawn = "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(0))))";
+        self.evaluate(drawn);
+    }
+
     /// Presses and releases a key.
     pub(crate) fn press(&mut self, key: &str) {
         for kind in ["keyDown", "keyUp"] {

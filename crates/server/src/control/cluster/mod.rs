@@ -565,6 +565,11 @@ impl ClusterLayout {
     pub fn node(&self, node: u64) -> Option<&NodeInfo> {
         self.nodes.iter().find(|known| known.node == node)
     }
+
+    #[must_use]
+    pub fn has_slots(&self, shard: u64) -> bool {
+        (self.shards.iter()).any(|known| known.shard == shard && known.slots > 0)
+    }
 }
 
 impl From<&State> for ClusterLayout {

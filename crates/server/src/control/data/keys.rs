@@ -10,7 +10,7 @@ use kvorum_secret::{from_hex, to_hex};
 use serde::{Deserialize, Serialize};
 
 use super::viewer::{Viewer, each, value};
-use super::{Refusal, escaped, shown, unavailable};
+use super::{Refusal, escaped, shown, type_label, unavailable};
 
 /// A page of keys ends at this number of keys, or after `SCANS_MAX` calls of SCAN.
 const PAGE_KEYS: usize = 50;
@@ -27,7 +27,7 @@ pub(super) struct Wanted {
     database: u8,
     /// The SCAN pattern, when listing keys.
     pattern: String,
-    /// The key in hexadecimal, when reading a value.
+    /// The key in hexadecimal. A list has it on its first page, even if the pattern does not match it.
     hex: String,
     /// The field `next` of the previous page.
     cursor: Option<String>,
@@ -40,6 +40,7 @@ struct Key {
     hex: String,
     #[serde(rename = "type")]
     kind: String,
+    type_label: String,
     bytes: Option<i64>,
     /// -1 for a key that does not expire.
     ttl_ms: Option<i64>,
@@ -99,6 +100,12 @@ pub(super) async fn list(
     } else {
         &wanted.pattern
     };
+    let is_first_page = wanted.cursor.is_none();
+    let may_see = |key: &[u8]| {
+        viewer
+            .permissions
+            .allow(&[b"TYPE", &name_of(database, key)])
+    };
     let (mut cursor, mut keys) = (wanted.cursor.unwrap_or_else(|| "0".to_owned()), Vec::new());
     for scans in 1..=SCANS_MAX {
         // Raise COUNT with each SCAN call, so that a pattern with few matches needs few calls.
@@ -109,21 +116,18 @@ pub(super) async fn list(
                 reply.array()?;
                 let cursor = text(reply);
                 let found = each(reply, Elements::text)?.into_iter();
-                keys.extend(
-                    found
-                        .filter(|key| {
-                            viewer
-                                .permissions
-                                .allow(&[b"TYPE", &name_of(database, key)])
-                        })
-                        .map(<[u8]>::to_vec),
-                );
+                keys.extend(found.filter(|key| may_see(key)).map(<[u8]>::to_vec));
                 cursor
             })
             .await?;
         if cursor == "0" || keys.len() >= PAGE_KEYS {
             break;
         }
+    }
+    if !wanted.hex.is_empty() {
+        let name = bytes_of(&wanted.hex)?;
+        keys.retain(|key| *key != name);
+        keys.extend((is_first_page && may_see(&name)).then_some(name));
     }
     keys.sort();
     Ok(Json(Keys {
@@ -150,6 +154,7 @@ async fn describe(viewer: &Viewer, database: u8, keys: &[Vec<u8>]) -> Result<Vec
                 .map(|kind| Key {
                     key: shown(key),
                     hex: to_hex(key),
+                    type_label: type_label(&kind).to_owned(),
                     kind,
                     bytes: Elements::new(bytes).integer(),
                     ttl_ms: Elements::new(ttl_ms).integer(),

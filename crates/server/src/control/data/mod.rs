@@ -3,10 +3,12 @@
 //! - `viewer`: the logged-in caller, and commands in that user's name;
 //! - `keys`: the key browser and the slow log; `indexes`: the search indexes;
 //! - [`top`]: the hottest and largest keys of the cluster; `sizes`: one node's part of that;
-//! - [`balance`]: the load of nodes and slots. Only the names of its hot keys need the login.
+//! - [`balance`]: the load of nodes and slots. Only the names of its hot keys need the login;
+//! - `job_reports`: the reports of MapReduce jobs that read or write keys.
 
 pub mod balance;
 mod indexes;
+pub(super) mod job_reports;
 mod keys;
 mod sizes;
 pub mod top;
@@ -40,11 +42,26 @@ pub(super) fn routes() -> Router<Arc<ControlState>> {
         .route(balance::PATH, get(balance::of_cluster))
         .route(top::PATH, get(top::of_cluster))
         .route(sizes::PATH, get(sizes::for_other_node))
+        .route(
+            job_reports::PATH,
+            get(job_reports::for_other_node).post(job_reports::receive),
+        )
         .layer(map_response(uncached))
 }
 
 fn unavailable(reason: &str) -> Refusal {
     (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+}
+
+/// Returns the name for readers of a type, given its name in replies to `TYPE`.
+#[must_use]
+pub fn type_label(kind: &str) -> &str {
+    match kind {
+        "zset" => "sorted set",
+        "ReJSON-RL" => "JSON",
+        "MBbloom--" => "Bloom filter",
+        other => other,
+    }
 }
 
 /// Bytes as text that is safe in a terminal. Backslashes and bytes that cannot be printed are escaped.

@@ -206,6 +206,8 @@ impl Tally {
                 key: shown(key),
                 hex: to_hex(key),
                 kind: kind.to_owned(),
+                // `Top::keep` sets it, also for the keys of other nodes.
+                type_label: String::new(),
                 bytes,
             }
         });

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use super::sizes::{self, Filter};
 use super::viewer::{Viewer, each};
-use super::{Refusal, shown};
+use super::{Refusal, shown, type_label};
 use crate::control::client;
 use crate::control::health::named;
 
@@ -61,6 +61,8 @@ pub struct LargeKey {
     pub hex: String,
     #[serde(rename = "type")]
     pub kind: String,
+    #[serde(default)]
+    pub type_label: String,
     pub bytes: u64,
 }
 
@@ -217,6 +219,9 @@ impl Top {
         self.largest
             .sort_by(|a, b| (b.bytes, &a.key).cmp(&(a.bytes, &b.key)));
         self.largest.truncate(count);
+        for key in &mut self.largest {
+            key.type_label = type_label(&key.kind).to_owned();
+        }
         self.hottest.truncate(count);
     }
 }

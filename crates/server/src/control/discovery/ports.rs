@@ -70,12 +70,10 @@ fn find_process(address: &str) -> Result<(String, Process), Error> {
         Ok(process) => return Ok((address.to_owned(), process)),
         Err(error) => error,
     };
-    let Error::RedisPort(_, reply) = &error else {
+    if !matches!(error, Error::RedisPort(..)) {
         return Err(error);
-    };
-    let named = reply.rsplit_once("HTTP is on port ");
-    if let Some(port) = named.and_then(|(_, port)| port.parse().ok()) {
-        let http = with_port(address, port);
+    }
+    if let Some(http) = error.http_address() {
         return client::get_soon(&http, STATUS_PATH).map(|process| (http, process));
     }
     let mut offsets = HTTP_OFFSETS.into_iter();

@@ -1,7 +1,7 @@
 //! The health of a cluster. [`Facts::faults`] decides it for `kvorum ctl status`, the dashboard and the
 //! metrics, from the statuses of the nodes.
 //!
-//! - `kinds`: the table of faults;
+//! - `kinds`: the table of faults; `steps`: the commands of their remedies;
 //! - `service`: groups and processes that do not serve;
 //! - `lag`: replicas that stay behind;
 //! - `symptoms`: nodes that answer, but have a wrong clock, a slow disk, an unreachable port or a bug;
@@ -18,6 +18,7 @@ mod replica_tests;
 mod resources;
 mod service;
 mod standby;
+mod steps;
 mod stopping;
 mod symptoms;
 #[cfg(test)]
@@ -31,6 +32,8 @@ pub use self::kinds::{Kind, Severity};
 pub(crate) use self::lag::MilestoneHistory;
 pub use self::lag::{LAG_MAX, Milestones};
 pub use self::service::SILENT_MS;
+pub(crate) use self::steps::start_commands;
+pub use self::steps::{START_COMMANDS, Step};
 use super::cluster::ClusterLayout;
 use super::overview::RouterView;
 use super::status::{NodeStatus, ProcessStatus};
@@ -69,6 +72,9 @@ pub struct Fault {
     pub nodes: Vec<u64>,
     /// What the operator can do.
     pub remedy: String,
+    /// The shell commands of the remedy, if it starts or replaces processes.
+    #[serde(default)]
+    pub steps: Vec<Step>,
 }
 
 impl Fault {
@@ -82,6 +88,7 @@ impl Fault {
             details,
             nodes: Vec::new(),
             remedy: kind.remedy().to_owned(),
+            steps: Vec::new(),
         })
     }
 }
@@ -108,6 +115,9 @@ impl Facts<'_> {
             .flatten()
             .collect();
         faults.sort_by_key(|fault| fault.kind);
+        for fault in &mut faults {
+            fault.steps = self.steps(fault);
+        }
         faults
     }
 

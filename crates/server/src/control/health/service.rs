@@ -27,7 +27,9 @@ impl Facts<'_> {
             let process = self.process(node).filter(|process| !process.ready)?;
             let is_explained = outage.is_some()
                 || damage(node).is_some()
-                || process.holds_no_data() && is_empty(node);
+                || self
+                    .layout
+                    .is_some_and(|layout| process.only_lacks_data(layout));
             (!is_explained).then(|| process.reason.clone().unwrap_or_default())
         };
         let twice = |node| {
@@ -66,9 +68,12 @@ impl Facts<'_> {
     }
 
     /// Returns the fault for groups that have no primary, or no majority. The majority is checked separately,
-    /// since a primary that has just lost it still claims to lead.
+    /// since a primary that has just lost it still claims to lead. A shard without slots needs only the
+    /// majority: a new shard gets its slots after its first election.
     fn outage(&self) -> Option<Fault> {
-        if let Some(groups) = self.groups_where(|_, replicas| !self.has_primary(replicas)) {
+        let is_needed = |id| id == MANAGER || self.layout.is_none_or(|layout| layout.has_slots(id));
+        let is_unled = |id, replicas: &[&GroupStatus]| is_needed(id) && !self.has_primary(replicas);
+        if let Some(groups) = self.groups_where(is_unled) {
             let detail = format!("There is no primary for {groups}.");
             return Fault::of(
                 Kind::NoPrimary,

@@ -3,6 +3,7 @@
 use serde_json::{Value, from_value, json};
 
 use super::*;
+use crate::control::cluster::ShardInfo;
 
 const GB: u64 = 1_000_000_000;
 
@@ -163,4 +164,54 @@ fn every_fault_has_a_rule_and_a_remedy_in_the_manual() {
         );
         assert!(rules.contains(kind.remedy()), "{kind:?}");
     }
+}
+
+/// Returns the faults of two nodes that both have shard 1 and this replica of shard 2.
+fn faults_with(replica: &Value, slots: u32, orders: &[&str]) -> Vec<Fault> {
+    let processes = [(1, "leader"), (2, "follower")].map(|(node, role)| {
+        let group = |id: u64| json!({"group": id, "role": role, "primary": 1, "last": 9});
+        let mut process =
+            process(json!({"node": node, "manager": group(0), "groups": [group(1), replica]}));
+        process.reason = process
+            .status
+            .as_ref()
+            .and_then(|status| status.ready().err());
+        process.ready = process.reason.is_none();
+        process
+    });
+    let shard = |shard, slots| ShardInfo {
+        shard,
+        slots,
+        state: "serving".to_owned(),
+        nodes: vec![1, 2],
+        ..ShardInfo::default()
+    };
+    let layout = ClusterLayout {
+        shards: vec![shard(1, 9), shard(2, slots)],
+        orders: orders.iter().map(ToString::to_string).collect(),
+        ..ClusterLayout::default()
+    };
+    let facts = Facts {
+        layout: Some(&layout),
+        members: (1..).zip(processes.iter().map(Ok)).collect(),
+        ..Facts::default()
+    };
+    facts.faults()
+}
+
+#[test]
+fn a_shard_needs_a_primary_only_once_it_has_slots() {
+    let kinds = |replica: Value, slots, orders: &[&str]| {
+        Vec::from_iter(
+            faults_with(&replica, slots, orders)
+                .iter()
+                .map(|fault| fault.kind),
+        )
+    };
+    assert_eq!(kinds(json!({"group": 2}), 0, &[]), []);
+    assert_eq!(kinds(json!({"group": 2}), 1, &["add"]), [Kind::NoPrimary]);
+    assert_eq!(
+        kinds(json!({"group": 2, "voters": [1, 3]}), 0, &[]),
+        [Kind::NoMajority]
+    );
 }

@@ -41,9 +41,9 @@ macro_rules! embedded {
 static FILES: &[Embedded] = embedded! {
     "/" = "index.html", "text/html; charset=utf-8";
     "/dashboard.js" = "dashboard.js", "text/javascript; charset=utf-8";
-    "/charts.js" = "charts.js", "text/javascript; charset=utf-8";
     "/dashboard.css" = "dashboard.css", "text/css; charset=utf-8";
     "/icon.svg" = "icon.svg", "image/svg+xml";
+    "/published.json" = "../../docs/performance/scale.json", "application/json";
     "/licences.md" = "licences.md", "text/plain; charset=utf-8";
 };
 

@@ -34,7 +34,7 @@ use crate::control::membership::announce::{self, Announcement};
 use crate::control::membership::init::{Commit, Prepare};
 use crate::control::membership::join::Join;
 use crate::control::status::vitals;
-use crate::credentials::{CHALLENGE, Caller, login_of, proves_secret, users};
+use crate::credentials::{CHALLENGE, Caller, check_login, login_of, proves_secret, users};
 use crate::identity::{Plan, split_address};
 use crate::logs::Logs;
 use crate::metrics::{self, Kind, Page};
@@ -62,7 +62,10 @@ pub fn start(
     vitals::start(shared.clone())?;
     let signals = watch_signals(shared.clone(), logs.clone());
     let needs_login = shared.settings.http_login;
-    let pages = web::guarded(router(shared).merge(jobs::pages(jobs)), needs_login);
+    let pages = web::guarded(
+        router(shared.clone()).merge(jobs::pages(shared, jobs)),
+        needs_login,
+    );
     web::start(bound, pages, logs, signals)
 }
 
@@ -72,6 +75,7 @@ fn router(shared: Arc<ControlState>) -> Router {
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .route(STATUS_PATH, get(status))
+        .route("/api/v1/login", get(check_login))
         .route("/api/v1/cluster", get(cluster))
         .route("/api/v1/config", get(config))
         .route("/api/v1/admin/cluster", post(cluster_order))
@@ -234,6 +238,7 @@ pub(super) async fn process_status(shared: &ControlState) -> ProcessStatus {
         ready: readiness.is_ok(),
         reason: readiness.err(),
         removed: shared.check_member().is_err(),
+        start_commands: health::start_commands(),
         status: published,
     }
 }

@@ -5,7 +5,9 @@
 //! reports nothing, and the shard manager declares it dead only after minutes.
 
 pub(super) mod poller;
+pub(super) mod recorder;
 mod routers;
+mod silences;
 pub(super) mod timeline;
 pub mod traffic;
 
@@ -68,6 +70,9 @@ pub struct Overview {
     pub together: TogetherInfo,
     /// The tasks that the shard manager has given to nodes and that are not finished, as text.
     pub orders: Vec<String>,
+    /// The directory in which the queried node looks for results of `kvorum bench scale`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub benchmarks_dir: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -127,6 +132,7 @@ pub struct Resources {
     pub resident_bytes: u64,
     pub disk_free_bytes: u64,
     pub disk_total_bytes: u64,
+    pub disk_used_bytes: u64,
     pub disk_reserve_bytes: u64,
     /// How many nodes share the disk. `disk_free_bytes` is one node's share.
     pub nodes_here: u32,
@@ -142,6 +148,7 @@ impl From<&NodeStatus> for Resources {
             resident_bytes: node.process.memory_bytes,
             disk_free_bytes: node.disk_free_bytes,
             disk_total_bytes: node.disk_total_bytes,
+            disk_used_bytes: node.disk_used_bytes,
             disk_reserve_bytes: node.disk_reserve_bytes,
             nodes_here: node.nodes_here,
             cpu_percent: node.process.cpu_percent,
@@ -329,14 +336,14 @@ impl Sources<'_> {
             let heard = self.nodes.iter().find(|heard| heard.http == known.http);
             let said = all_said.nodes.get(&known.node);
             let status = said.and_then(|said| said.status.as_ref());
-            let is_spare = known.replicas == 0 && said.is_some_and(|said| said.holds_no_data());
+            let is_excused = said.is_some_and(|said| said.only_lacks_data(layout));
             let silent_ms = || {
                 let by_peers = last_contact(known.node, all_said.nodes.values().copied());
                 let by_looks = heard.map_or(0, |heard| heard.silent_ms);
                 by_peers.map_or(0, |peer| peer.silent_ms).max(by_looks)
             };
             let reason = match (said, heard.map(|heard| &heard.answer)) {
-                (Some(said), _) => said.reason.clone().filter(|_| !is_spare),
+                (Some(said), _) => said.reason.clone().filter(|_| !is_excused),
                 (None, Some(Err(reason))) => Some(reason.clone()),
                 (None, Some(Ok(other))) => Some(address_taken(other, self.own.cluster.as_deref())),
                 (None, None) => Some("the node was not asked yet".to_owned()),
@@ -349,7 +356,7 @@ impl Sources<'_> {
                 state: known.state.clone(),
                 answers: said.is_some(),
                 silent_ms: said.map_or_else(silent_ms, |_| 0),
-                ready: is_spare || said.is_some_and(|said| said.ready),
+                ready: is_excused || said.is_some_and(|said| said.ready),
                 reason,
                 client: known.client.clone(),
                 http: known.http.clone(),

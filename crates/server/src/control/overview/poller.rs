@@ -18,7 +18,7 @@ use super::routers::Routers;
 use crate::control::data::balance::Balance;
 use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::discovery::query::{Answer, Question, query_all};
-use crate::control::health::MilestoneHistory;
+use crate::control::health::{Kind, MilestoneHistory};
 use crate::control::http::auth::unix_ms;
 use crate::control::overview::{Overview, PollResult, Sources};
 use crate::control::status::ProcessStatus;
@@ -29,6 +29,8 @@ use crate::router::http::RouterReport;
 
 /// How long the result of a poll is cached.
 const AGE: Duration = Duration::from_millis(450);
+/// The time that a planned change of primary gets to finish, before a second poll reports it as a fault.
+const HANDOVER: Duration = Duration::from_millis(250);
 /// If two polls of the cluster are further apart than this, the record of how long each process has been
 /// unreachable is reset. A process may have been up between the polls.
 const GAP_MAX: Duration = Duration::from_secs(10);
@@ -72,6 +74,13 @@ impl CachedOverview {
         }
     }
 
+    /// Returns true if all nodes answer, and a fault may be only a change of primary.
+    fn is_electing(&self) -> bool {
+        let mut kinds = self.overview.faults.iter().map(|fault| fault.kind);
+        self.overview.nodes.iter().all(|node| node.answers)
+            && kinds.any(|kind| matches!(kind, Kind::NoPrimary | Kind::NodeNotReady))
+    }
+
     pub(crate) fn json(&self, caller: Caller) -> &str {
         match (caller, &self.redacted_json) {
             (Caller::Untrusted, Some(redacted)) => redacted,
@@ -103,6 +112,19 @@ impl ControlState {
         if let Some(poll) = seen.begin(Instant::now()) {
             return poll;
         }
+        let mut poll = self.poll_now(&mut seen).await;
+        let was_electing = (seen.last.as_ref()).is_some_and(|(_, last)| last.is_electing());
+        if poll.is_electing() && !was_electing {
+            tokio::time::sleep(HANDOVER).await;
+            poll = self.poll_now(&mut seen).await;
+        }
+        // Date the cached result from the poll's end, not its start. A hanging process makes a poll take
+        // longer than `AGE`. Each waiting caller would then find the result stale, and poll again.
+        seen.last = Some((Instant::now(), poll.clone()));
+        poll
+    }
+
+    async fn poll_now(&self, seen: &mut Seen) -> Arc<CachedOverview> {
         let due = seen.milestones.due(Instant::now());
         let own = http::process_status(self).await;
         let manager = self.cluster();
@@ -114,17 +136,15 @@ impl ControlState {
             nodes: &nodes,
             routers: &routers,
         };
-        let (overview, milestones) = sources.overview(due);
+        let (mut overview, milestones) = sources.overview(due);
+        let benchmarks = http::benchmarks::directory(&self.dir);
+        overview.benchmarks_dir = Some(benchmarks.display().to_string());
         seen.milestones.push(Instant::now(), milestones);
-        let poll = Arc::new(CachedOverview::new(overview, Balance::of(&sources)));
-        // Date the cached result from the poll's end, not its start. A hanging process makes a poll take
-        // longer than `AGE`. Each waiting caller would then find the result stale, and poll again.
-        seen.last = Some((Instant::now(), poll.clone()));
-        poll
+        Arc::new(CachedOverview::new(overview, Balance::of(&sources)))
     }
 
     /// Returns the other nodes' HTTP addresses, deduplicated since a new node may reuse a dead one's.
-    pub(super) fn http_of_others(&self, own: &ProcessStatus) -> Vec<String> {
+    pub(crate) fn http_of_others(&self, own: &ProcessStatus) -> Vec<String> {
         let Some(state) = self.cluster() else {
             return Vec::new();
         };

@@ -1,4 +1,5 @@
-//! The history of starts, elections, moves, balancing steps and backups: the JSON of `/api/v1/timeline`.
+//! The history of starts, failures of nodes, elections, moves, balancing steps and backups: the JSON of
+//! `/api/v1/timeline`.
 //!
 //! Each node records in memory the changes between its successive statuses. The queried node merges the
 //! records of all, so an event stays known as long as one node that saw it keeps running.
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use kvorum_base::words::counted;
 
+use super::silences::{self, Silences};
 use crate::control::backups::Record;
 use crate::control::cluster::{ClusterLayout, ShardInfo};
 use crate::control::discovery::query::{Question, query_all};
@@ -32,6 +34,7 @@ const AGE: Duration = Duration::from_secs(1);
 #[serde(rename_all = "snake_case")]
 enum Kind {
     Start,
+    Down,
     Election,
     Move,
     Balance,
@@ -53,6 +56,8 @@ pub(crate) struct Event {
 pub(crate) struct Notes {
     since_ms: Option<u64>,
     events: VecDeque<Event>,
+    #[serde(default)]
+    silences: Silences,
     /// For each Raft group with a replica on this node, the last term in which it had a known primary.
     #[serde(skip)]
     terms: BTreeMap<u64, u64>,
@@ -90,6 +95,10 @@ impl Notes {
             format!("{slots} moved from shard {from} to shard {to}."),
         );
         self.events[0].moved = Some(((from, to), count));
+    }
+
+    pub(crate) fn follow_peers(&mut self, at_ms: u64, status: &NodeStatus, election_ms: u64) {
+        self.silences.follow(at_ms, status, election_ms);
     }
 
     pub(crate) fn follow_node(&mut self, now_ms: u64, status: &NodeStatus) {
@@ -238,7 +247,14 @@ fn merge(mut all: Vec<Notes>) -> Vec<Event> {
     for notes in all.iter_mut().skip(1) {
         notes.events.retain(|event| event.kind != Kind::Move);
     }
+    let downs = silences::describe(&Vec::from_iter(all.iter().map(|notes| &notes.silences)));
     let mut events: Vec<Event> = all.into_iter().flat_map(|notes| notes.events).collect();
+    events.extend(downs.into_iter().map(|(at_ms, text)| Event {
+        at_ms,
+        kind: Kind::Down,
+        text,
+        moved: None,
+    }));
     events.sort_by_key(|event| event.at_ms);
     // Nodes notice the same election or balancer action at different times, so ignore the time when
     // deduplicating those events. Their text is unique: it has the term or the action's number.

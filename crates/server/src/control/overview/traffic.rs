@@ -1,12 +1,13 @@
 //! The cluster's traffic in the last ten minutes: the JSON of `/api/v1/traffic`.
 //!
 //! Each node always samples its counters every two seconds, so a newly opened page has a history to show. The
-//! queried node fetches the samples of all nodes and adds them up.
+//! queried node fetches the samples of all nodes and adds them up. A node's samples survive its restart
+//! (`recorder.rs`). While a node is down, the queried node repeats the points that it has computed before.
 //!
 //! The nodes sample at different moments, and by different clocks. So a sample is sent with its age, and
 //! counters are interpolated linearly between samples. That way every command is counted once.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,11 +22,11 @@ pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
 /// The interval between a node's samples, and between the points of the traffic chart.
 const STEP: Duration = Duration::from_secs(2);
 /// The minimum time between traffic samples. A status is published each second, so every other one is used.
-const STEP_LEAST: Duration = Duration::from_millis(1500);
+pub(super) const STEP_LEAST: Duration = Duration::from_millis(1500);
 /// How many samples are kept: ten minutes.
-const SAMPLES_MAX: usize = 300;
+pub(super) const SAMPLES_MAX: usize = 300;
 /// The time span of the traffic chart. Older samples from other nodes are left out.
-const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
+pub(super) const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
 /// The size limit of a node's response with its traffic samples. All of its samples fit.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// How long the cluster's total traffic is cached. A request for older samples than the cache has can poll
@@ -35,7 +36,7 @@ const AGE: Duration = Duration::from_secs(1);
 const LATE_MAX_MS: u64 = 6000;
 
 /// Monotonic counters: reads, writes, replicated commands, latencies, and error replies.
-type Totals = Vec<u64>;
+pub(crate) type Totals = Vec<u64>;
 
 /// Indexes into `Totals`.
 const READS: usize = 0;
@@ -44,6 +45,7 @@ const REPLICATED: usize = 2;
 const READ_LATENCY: usize = 3;
 const WRITE_LATENCY: usize = READ_LATENCY + LATENCY_BUCKETS;
 const ERRORS: usize = WRITE_LATENCY + LATENCY_BUCKETS;
+pub(super) const COUNTERS: usize = ERRORS + 1;
 /// Bucket *i* counts latencies below 2^i microseconds and not below half of that.
 const LATENCY_BUCKETS: usize = 25;
 
@@ -100,16 +102,19 @@ pub struct Percentiles {
     pub p99_us: u64,
 }
 
-/// A node's traffic samples of the last ten minutes. Each is in an `Arc` so that readers hold the lock only
-/// briefly: the event loop needs it too.
+/// A node's traffic samples of the last ten minutes.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    samples: VecDeque<(Instant, Arc<Totals>)>,
+    samples: VecDeque<(Instant, Totals)>,
 }
 
 /// A cache of the cluster's traffic figures, summed over all nodes.
 #[derive(Debug, Default)]
-pub(crate) struct LastTraffic(tokio::sync::Mutex<Option<AddedUp>>);
+pub(crate) struct LastTraffic {
+    added_up: Option<AddedUp>,
+    /// The largest point that was computed for each time of the last ten minutes.
+    largest: BTreeMap<u64, Point>,
+}
 
 #[derive(Debug)]
 struct AddedUp {
@@ -120,39 +125,31 @@ struct AddedUp {
 }
 
 impl History {
-    /// Records the node's traffic counters, unless the last sample is younger than `STEP_LEAST`.
-    pub(crate) fn keep(&mut self, now: Instant, status: &NodeStatus) {
-        let due = |(when, _): &(Instant, Arc<Totals>)| now.duration_since(*when) >= STEP_LEAST;
-        if self.samples.back().is_none_or(due) {
-            if self.samples.len() == SAMPLES_MAX {
-                self.samples.pop_front();
-            }
-            self.samples.push_back((now, Arc::new(totals(status))));
+    pub(crate) fn push(&mut self, when: Instant, totals: Totals) {
+        if self.samples.len() == SAMPLES_MAX {
+            self.samples.pop_front();
         }
+        self.samples.push_back((when, totals));
     }
 
-    /// Returns the traffic samples that `wanted` selects, each as (age in milliseconds, counters).
-    fn samples(&self, now: Instant, wanted: Ages) -> Vec<(u64, Arc<Totals>)> {
-        let age_of = |when: Instant| now.saturating_duration_since(when).as_millis() as u64;
-        let is_old = |(when, _): &(Instant, Arc<Totals>)| Some(age_of(*when)) > wanted.age_ms;
-        let old = match wanted.age_ms {
-            Some(_) => self
-                .samples
-                .iter()
-                .take_while(|sample| is_old(sample))
-                .count(),
-            None => 0,
-        };
+    pub(super) fn samples(&self, now: Instant, wanted: Ages) -> Vec<Sample> {
+        let age_of = |when: &Instant| now.saturating_duration_since(*when).as_millis() as u64;
+        let age_ms = wanted.age_ms.unwrap_or(u64::MAX);
+        let old = self
+            .samples
+            .partition_point(|(when, _)| age_of(when) > age_ms);
         let samples = self.samples.iter().skip(old.saturating_sub(1));
-        samples
-            .map(|(when, totals)| (age_of(*when), totals.clone()))
-            .collect()
+        let samples = samples.map(|(when, totals)| Sample {
+            age_ms: age_of(when),
+            totals: totals.clone(),
+        });
+        samples.collect()
     }
 }
 
-fn totals(status: &NodeStatus) -> Totals {
+pub(super) fn totals(status: &NodeStatus) -> Totals {
     let counter = |name: &str| status.counters.get(name).copied().unwrap_or(0);
-    let mut totals = vec![0; ERRORS + 1];
+    let mut totals = vec![0; COUNTERS];
     totals[READS] = counter("reads");
     totals[WRITES] = counter("writes");
     totals[REPLICATED] = counter("replicated");
@@ -178,27 +175,24 @@ fn totals(status: &NodeStatus) -> Totals {
 impl ControlState {
     #[must_use]
     pub fn samples(&self, wanted: Ages) -> Vec<Sample> {
-        let samples = lock(&self.history).samples(Instant::now(), wanted);
-        let samples = samples.into_iter().map(|(age_ms, totals)| Sample {
-            age_ms,
-            totals: (*totals).clone(),
-        });
-        samples.collect()
+        lock(&self.history).samples(Instant::now(), wanted)
     }
 
     /// Returns the traffic of the whole cluster, as far as its nodes answer.
     pub async fn traffic(self: &Arc<Self>, wanted: Since) -> Traffic {
         let after_ms = wanted.after_ms.unwrap_or(0);
-        let mut last = self.traffic.0.lock().await;
+        let mut last = self.traffic.lock().await;
         let known = last
+            .added_up
             .as_ref()
             .map(|last| last.behind(after_ms, Instant::now()));
         let from_ms = match known.unwrap_or(Err(after_ms)) {
             Ok(traffic) => return traffic,
             Err(from_ms) => from_ms,
         };
-        let traffic = self.add_up(from_ms).await;
-        let added_up = last.insert(AddedUp {
+        let mut traffic = self.add_up(from_ms).await;
+        last.keep_largest(&mut traffic.points, unix_ms());
+        let added_up = last.added_up.insert(AddedUp {
             when: Instant::now(),
             after_ms: from_ms,
             traffic,
@@ -225,6 +219,21 @@ impl ControlState {
             step_ms: STEP.as_millis() as u64,
             nodes: series.len(),
             points: points(&series, now_ms, after_ms),
+        }
+    }
+}
+
+impl LastTraffic {
+    /// Replaces each point by an earlier result for its time that is larger, since more nodes answered then.
+    fn keep_largest(&mut self, points: &mut [Point], now_ms: u64) {
+        let size =
+            |point: &Point| point.reads as f64 + point.writes as f64 + point.replicated as f64;
+        self.largest = self.largest.split_off(&now_ms.saturating_sub(PAST_MS));
+        for point in points {
+            match self.largest.get(&point.at_ms) {
+                Some(known) if size(known) > size(point) => point.clone_from(known),
+                _ => drop(self.largest.insert(point.at_ms, point.clone())),
+            }
         }
     }
 }
@@ -272,7 +281,7 @@ fn points(series: &[Vec<Sample>], now_ms: u64, after_ms: u64) -> Vec<Point> {
     let last = (now_ms - youngest.min(now_ms)) / step_ms;
     let sum_at = |step: u64| {
         let age_ms = now_ms - step * step_ms;
-        let mut sum = vec![0.0; ERRORS + 1];
+        let mut sum = vec![0.0; COUNTERS];
         for samples in series {
             add_at(&mut sum, samples, age_ms);
         }
@@ -440,6 +449,19 @@ mod tests {
     }
 
     #[test]
+    fn the_past_does_not_shrink_while_a_node_is_down() {
+        let node = || Vec::from_iter((0..=5).map(|n| sample(10_000 - n * 2000, n * 200)));
+        let (mut last, now_ms) = (LastTraffic::default(), 1_000_000);
+        for series in [&[node(), node()][..], &[node()]] {
+            let mut points = points(series, now_ms, 0);
+            last.keep_largest(&mut points, now_ms);
+            assert_eq!(Vec::from_iter(points.iter().map(|at| at.reads)), [200; 5]);
+        }
+        last.keep_largest(&mut [], 2 * now_ms);
+        assert!(last.largest.is_empty());
+    }
+
+    #[test]
     fn percentiles_lie_in_their_bucket() {
         let mut buckets = [0.0; LATENCY_BUCKETS];
         assert_eq!(percentiles(&buckets), None);
@@ -453,13 +475,13 @@ mod tests {
     #[test]
     fn ten_minutes_are_kept() {
         let (mut history, begin) = (History::default(), Instant::now());
-        for second in 0..2000 {
-            history.keep(begin + Duration::from_secs(second), &NodeStatus::default());
+        for step in 0..1000 {
+            history.push(begin + step * STEP, vec![0; COUNTERS]);
         }
         let now = begin + Duration::from_secs(2000);
         let all = history.samples(now, Ages::default());
         assert_eq!(all.len(), SAMPLES_MAX);
         let some = history.samples(now, Ages { age_ms: Some(7000) });
-        assert!(some[0].0 > 7000 && some[1].0 <= 7000, "{some:?}");
+        assert!(some[0].age_ms > 7000 && some[1].age_ms <= 7000, "{some:?}");
     }
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use kvorum_node::status::{Counters, Status};
 use serde::{Deserialize, Serialize};
 
+use super::cluster::ClusterLayout;
 use super::health::SILENT_MS;
 use crate::config::Advertised;
 use crate::control::backups::Backups;
@@ -45,6 +46,8 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     /// The size of the data directory's file system; 0 if it is not known.
     pub disk_total_bytes: u64,
+    /// The bytes that files take on that file system, without blocks reserved for root; 0 if not known.
+    pub disk_used_bytes: u64,
     /// How many nodes share that file system (`--nodes-here`); 0 if it is not known.
     pub nodes_here: u32,
     /// The free space below which the node refuses writes that add data. Reads and deletions keep working.
@@ -399,6 +402,9 @@ pub struct ProcessStatus {
     /// True if the node has learned that it was removed from the cluster.
     #[serde(default)]
     pub removed: bool,
+    /// Under `kvorum up`: the shell command that starts each of its processes again, by HTTP address.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub start_commands: BTreeMap<String, String>,
     /// The event loop's last published status.
     pub status: Option<NodeStatus>,
 }
@@ -426,6 +432,32 @@ impl ProcessStatus {
     pub fn holds_no_data(&self) -> bool {
         let reason = self.status.as_ref().and_then(|status| status.ready().err());
         !self.removed && reason.as_deref() == Some(HOLDS_NO_DATA)
+    }
+
+    /// Returns true if the process is not ready only because it is a spare, or because replicas are being
+    /// created on it. Neither is a fault, since no client needs those replicas yet.
+    #[must_use]
+    pub fn only_lacks_data(&self, layout: &ClusterLayout) -> bool {
+        let Some(status) = self.status.as_ref().filter(|_| !self.ready) else {
+            return false;
+        };
+        if self.holds_no_data() {
+            let is_spare = layout
+                .node(status.node)
+                .is_some_and(|known| known.replicas == 0);
+            return is_spare || !layout.orders.is_empty();
+        }
+        let is_needed = |group: &GroupStatus| {
+            let is_being_added = group.last == 0 && !layout.orders.is_empty();
+            group.loading || layout.has_slots(group.group) && !is_being_added
+        };
+        let mut rest = status.clone();
+        rest.groups.retain(is_needed);
+        status.ready().err() == self.reason
+            && rest
+                .ready()
+                .err()
+                .is_none_or(|reason| reason == HOLDS_NO_DATA)
     }
 }
 

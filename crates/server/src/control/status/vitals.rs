@@ -1,13 +1,14 @@
 //! The parts of a node's status that come from the operating system, or from earlier statuses.
 //!
-//! A thread of its own measures them and keeps the timeline: a file system that hangs
-//! must stop neither the event loop nor the health checks.
+//! A thread of its own measures them, and keeps the timeline, the traffic samples and the jobs' reports: a
+//! file system that hangs must stop neither the event loop nor the health checks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::control::cluster::ClusterLayout;
 use crate::control::http::auth::unix_ms;
+use crate::control::overview::recorder::Recorder;
 use crate::control::status::NodeStatus;
 use crate::control::{ControlState, lock};
 
@@ -21,6 +22,7 @@ const REFUSAL_MS: u64 = 10_000;
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Vitals {
     disk_total_bytes: u64,
+    disk_used_bytes: u64,
     nodes_here: u32,
     cores: u64,
     cpu_percent: u64,
@@ -38,6 +40,7 @@ impl Vitals {
         // Report the disk's size only once its free space is measured, or 0 free bytes would look full.
         if status.disk_free_bytes > 0 || status.disk_full {
             status.disk_total_bytes = self.disk_total_bytes;
+            status.disk_used_bytes = self.disk_used_bytes;
         }
         status.nodes_here = self.nodes_here;
         status.process.cores = self.cores;
@@ -88,6 +91,8 @@ fn watch(shared: &ControlState) {
         usage.cpu_user_us + usage.cpu_system_us
     };
     let (mut since, mut since_us) = (Instant::now(), cpu_us());
+    let mut recorder = None;
+    shared.job_reports.load(&shared.dir);
     loop {
         if let passed_ms @ LOAD_MS.. = since.elapsed().as_millis() as u64 {
             let now_us = cpu_us();
@@ -96,6 +101,21 @@ fn watch(shared: &ControlState) {
         }
         if let Ok(disk) = rustix::fs::statvfs(&shared.dir) {
             vitals.disk_total_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
+            let used_blocks = disk.f_blocks.saturating_sub(disk.f_bfree);
+            vitals.disk_used_bytes = used_blocks.saturating_mul(disk.f_frsize);
+        }
+        if let Some((when, status)) = shared.published() {
+            let recorder = recorder.get_or_insert_with(|| {
+                let (recorder, history) = Recorder::open(&shared.dir);
+                *lock(&shared.history) = history;
+                recorder
+            });
+            if let Some(totals) = recorder.maybe_sample(when, &status) {
+                lock(&shared.history).push(when, totals);
+            }
+            let at_ms = unix_ms().saturating_sub(when.elapsed().as_millis() as u64);
+            lock(&shared.timeline).follow_peers(at_ms, &status, shared.settings.election_ms);
+            shared.job_reports.maybe_save(&shared.dir);
         }
         if let (Some((_, status)), Some(state)) = (shared.published(), shared.cluster()) {
             let (known, before) =
