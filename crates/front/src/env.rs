@@ -72,6 +72,11 @@ impl Env {
         self.seat != Seat::Loop
     }
 
+    /// Returns the monotonic clock in ticks. Unlike `now_tick`, it counts those that a long turn has missed.
+    pub(crate) fn clock_tick(&self) -> u64 {
+        self.now_us / 1000 / self.config.tick_ms
+    }
+
     /// Returns true in one tick of each second.
     pub(crate) fn begins_second(&self) -> bool {
         self.ms_since(0) % 1000 < self.config.tick_ms

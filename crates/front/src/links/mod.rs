@@ -83,7 +83,7 @@ pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
     let Context { env, clients, .. } = cx;
     let work_ms = (env.catalog.limits().work_ms).max(RequestLimits::default().work_ms);
     let is_news = env.pause.tick(
-        env.now_us / 1000 / env.config.tick_ms,
+        env.clock_tick(),
         work_ms.saturating_mul(PAUSE_WORK_LIMITS_MAX) / env.config.tick_ms,
     );
     if env.pause.ticks() < PAUSE_REPORT_TICKS

@@ -5,6 +5,9 @@
 //! for keys, a [`Window`] keeps most of them here. The two lowest shards of a write choose its window, so
 //! that a slow shard holds up few that do not need it.
 //!
+//! Windows follow the clock. If they counted only the ticks that a node sees, an overloaded home would miss
+//! most, its own window would grow, and the writes of other front ends would starve.
+//!
 //! There is no limit while another shard has no primary. It may hold keys, whose waiters would fill the
 //! window.
 
@@ -43,6 +46,8 @@ pub(super) struct LoneWrites {
     windows: BTreeMap<Pair, (Window, Option<u64>)>,
     /// The queues that wait for room in each window, oldest first. No list is empty.
     waiting: BTreeMap<Pair, VecDeque<QueueId>>,
+    /// The clock at the last decay of the windows.
+    decayed_at: u64,
 }
 
 impl LoneWrites {
@@ -62,11 +67,15 @@ impl LoneWrites {
     }
 
     pub(super) fn tick(&mut self, env: &Env) {
+        let before = std::mem::replace(&mut self.decayed_at, env.clock_tick());
+        let passed =
+            (self.decayed_at.saturating_sub(before) as usize).clamp(1, LONE_LATENCY_TICKS_MAX);
         self.windows.retain(|pair, (window, quickest)| {
             // Slow disks and distant nodes are no overload.
             let ticks = quickest.unwrap_or(0) as usize * LONE_LATENCY_FACTOR;
             let ticks = ticks.clamp(BURST_WINDOW_TICKS, LONE_LATENCY_TICKS_MAX);
-            window.tick(ticks, |tick| env.has_passed(tick)) || self.waiting.contains_key(pair)
+            (0..passed).all(|_| window.tick(ticks, |tick| env.has_passed(tick)))
+                || self.waiting.contains_key(pair)
         });
     }
 }
@@ -75,7 +84,7 @@ fn take_share(window: &mut Window, pair: Pair, env: &Env) -> Box<Share> {
     window.sent(COST);
     Box::new(Share {
         pair,
-        since_tick: env.now_tick,
+        since_tick: env.clock_tick(),
         is_answered: false,
     })
 }
@@ -144,7 +153,7 @@ impl Pipelines {
             let (window, quickest) = windows.get_mut(&share.pair).expect("a window in use");
             window.ended(COST, share.is_answered.then(|| env.deadline_tick()));
             if share.is_answered {
-                let ticks = env.now_tick - share.since_tick;
+                let ticks = env.clock_tick().saturating_sub(share.since_tick);
                 *quickest = Some(quickest.map_or(ticks, |known| known.min(ticks)));
             }
         }
@@ -186,5 +195,29 @@ impl Pipelines {
         for id in self.lone_writes.take_waiters(|_| true) {
             self.queues.end_flight(id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_shrinks_also_in_the_ticks_that_its_node_misses() {
+        let size_after = |ticks: &[u64]| {
+            let (mut lone, mut env) = (LoneWrites::default(), Env::default());
+            let (mut window, pair) = (Window::new(0, 500), [Shard::Here(0), Shard::Here(1)]);
+            window.sent(100 * COST);
+            window.ended(100 * COST, Some(500));
+            lone.windows.insert(pair, (window, None));
+            env.config.tick_ms = 10;
+            for tick in ticks {
+                (env.now_tick, env.now_us) = (env.now_tick + 1, tick * 10_000);
+                lone.tick(&env);
+            }
+            lone.windows[&pair].0.size() / COST
+        };
+        assert_eq!(size_after(&Vec::from_iter(1..=20)), 25);
+        assert_eq!(size_after(&[20]), 25);
     }
 }
