@@ -71,22 +71,24 @@ fn a_crowd_of_scripts_on_the_same_keys_shares_its_loans() {
     });
 }
 
-/// Waits for so many milliseconds, of which the disks sync only in the last.
-async fn delay_syncs(ring: &Ring, ms: u64) {
-    let until = ring.cluster.world.now() + Duration::from_millis(ms - 1);
-    (ring.cluster.hosts().iter()).for_each(|host| host.hang_disk(until));
-    ring.sent_within(ms).await;
+/// Makes each sync of each disk take so many milliseconds.
+fn slow_disks(ring: &Ring, ms: u64) {
+    let time = Duration::from_millis(ms);
+    for host in ring.cluster.hosts().iter() {
+        host.with_disk(|disk| {
+            let conduct = disk.conduct_mut();
+            (conduct.sync_min, conduct.sync_max) = (time, time);
+        });
+    }
 }
 
 /// Runs a scene that sends 300 scripts, each of which changes a large value in every shard.
-fn with_large_values(scene: impl AsyncFn(&Ring, &str)) {
+fn with_large_values(scene: impl AsyncFnOnce(&Ring, &str)) {
     const FILL: &str = "for\ti=1,20000\tdo\tredis.call('ZADD',KEYS[1],0,i)\tend";
     const RAISE: &str =
         "for\t_,key\tin\tipairs(KEYS)\tdo\tredis.call('ZINCRBY',key,1,7)\tend\treturn\t1";
     let options = Options {
         has_remote_keys: true,
-        segment_bytes: 1 << 20,
-        log_bytes_target: 16 << 20,
         ..options(3)
     };
     Ring::run(options, async |ring| {
@@ -114,10 +116,11 @@ fn a_crowd_of_scripts_on_large_values_shares_its_round_trips() {
 #[test]
 fn scripts_share_bursts_again_after_a_stall_has_dissolved_them() {
     with_large_values(async |ring, line| {
+        slow_disks(ring, 400);
         let clients = crowd(ring, &[1, 2, 3], 300, line);
-        for ms in [400; 5].into_iter().chain([20; 200]) {
-            delay_syncs(ring, ms).await;
-        }
+        ring.sent_within(2_000).await;
+        slow_disks(ring, 15);
+        ring.sent_within(4_000).await;
         for client in &clients {
             assert_eq!(Reply::Array(client.received().await).args(), "1");
         }
@@ -127,15 +130,21 @@ fn scripts_share_bursts_again_after_a_stall_has_dissolved_them() {
 #[test]
 fn scripts_that_arrive_faster_than_they_run_alone_share_bursts() {
     with_large_values(async |ring, line| {
-        let mut clients = VecDeque::new();
+        slow_disks(ring, 15);
+        let (mut clients, mut longest) = (VecDeque::new(), 0);
         for node in (1..=3).cycle().take(300) {
             clients.extend(crowd(ring, &[node], 1, line));
-            delay_syncs(ring, 20).await;
-            if clients.len() > 50 {
-                let second_old = clients.pop_front().unwrap();
-                assert_eq!(Reply::Array(second_old.received().await).args(), "1");
+            ring.sent_within(20).await;
+            while let Some(reply) = clients[0].received().await.pop() {
+                assert_eq!(reply.args(), "1");
+                if clients.pop_front().is_some() && clients.is_empty() {
+                    break;
+                }
             }
+            longest = longest.max(clients.len());
         }
+        // One by one, fewer than a third would be answered by now.
+        assert!(longest < 100, "the queue has grown to {longest}");
         assert_served(ring, clients.make_contiguous()).await;
     });
 }
