@@ -706,6 +706,9 @@ pub const UNREAD_REPLIES: &str = "TRYAGAIN replies that clients have not read fi
 /// A move costs about as much as ten requests.
 pub(crate) const SETTLING_REQUESTS_MAX: u16 = 1000;
 
+/// A front thread that has been idle for so long returns its clients. It then needs no ticks, and sleeps.
+pub(crate) const IDLE_THREAD_MS: u64 = 10_000;
+
 /// The most keys in each DEL that FT.DROPINDEX DD sends. They must fit into one cross-shard transaction, in
 /// case a slot moves meanwhile.
 pub(crate) const DELETE_KEYS_MAX: usize = 256;

@@ -103,6 +103,8 @@ pub struct Front {
     reported_usage: Usage,
     /// On a thread: its [`Usage::queued`], which is too costly to count in each turn.
     queued_at_tick: (usize, usize),
+    /// On a thread: the last tick in which it has served a client.
+    used_tick: u64,
     /// On a thread: the bytes of the large answers that it has taken since its last report.
     taken_bytes: usize,
 }

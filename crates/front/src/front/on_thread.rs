@@ -9,6 +9,7 @@ use crate::admin::config::follow_staleness;
 use crate::connection::place::Place;
 use crate::env::Seat;
 use crate::event::Effect;
+use crate::limits::IDLE_THREAD_MS;
 use crate::mail::{Answer, LOOP, Letter, Mail, Report, State, Tick, large_bytes};
 use crate::outcome::Outcome;
 
@@ -27,14 +28,14 @@ impl Front {
             Letter::Answer(request, Answer::Done(reply)) => {
                 self.taken_bytes += large_bytes(&reply);
                 self.pass(&reply, |front| {
-                    front.notify_owner(*request, &Outcome::Done(&reply))
+                    front.notify_owner(*request, &Outcome::Done(&reply));
                 });
             }
             Letter::Answer(request, Answer::Refused(refusal)) => {
-                self.notify_owner(*request, &refusal.into())
+                self.notify_owner(*request, &refusal.into());
             }
             Letter::Answer(request, Answer::Unknown(text)) => {
-                self.notify_owner(*request, &Outcome::Unknown(&text))
+                self.notify_owner(*request, &Outcome::Unknown(&text));
             }
             Letter::Taken => self.awaits_loop = false,
             Letter::Tick(tick) => self.follow_tick(&tick),
@@ -97,6 +98,12 @@ impl Front {
         if self.cx.env.begins_second() {
             self.close_idle();
             self.cx.clients.check_soft_limits();
+            if self.cx.env.ms_since(self.used_tick) >= IDLE_THREAD_MS {
+                for conn in self.cx.clients.select(|_| true) {
+                    self.cx.clients[conn].settling.note(false);
+                    self.send_back(conn);
+                }
+            }
         }
     }
 
@@ -105,6 +112,9 @@ impl Front {
         self.cx.env.effects.push(Effect::Mail(LOOP));
         let (mut touched, mut activities) = (self.cx.clients.take_touched(), Vec::new());
         let has_news = !touched.is_empty() || self.taken_bytes > 0;
+        if has_news {
+            self.used_tick = self.cx.env.now_tick;
+        }
         touched.retain(|conn| {
             let Some(client) = self.cx.clients.get_mut(*conn) else {
                 return false;
