@@ -112,8 +112,8 @@ impl Client {
         matches!(self.place, Place::Thread(_))
     }
 
-    /// Returns true if a client of the loop has lately sent only requests that suit a thread, and has no state
-    /// that other parts of the loop use.
+    /// Returns true if a client of the loop has lately sent only requests that suit a thread, and has no
+    /// state that other parts of the loop use.
     pub(crate) fn may_move_out(&mut self) -> bool {
         let is_plain = match self.profile.mode {
             PortMode::Redis => true,

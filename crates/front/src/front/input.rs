@@ -1,9 +1,9 @@
 //! From bytes to requests: is the command known, may this client send it, and can it go on now?
 
 use kvorum_base::ConnId;
-use kvorum_kv::Run;
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::spec::{Flags, Group};
+use kvorum_kv::{Run, Spec};
 use kvorum_resp::{ArgsBuf, Request, is_before};
 
 use super::{Front, following};
@@ -12,6 +12,7 @@ use crate::backend::remote::texts::{self, SHORT};
 use crate::connection::client::Client;
 use crate::connection::held::Held;
 use crate::connection::permission::{is_http, proves_secret};
+use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{LARGE_REQUEST_BYTES, RATIONED_BYTES_MAX, RATIONED_READ_BYTES_MIN};
 use crate::local_reads::prefetch_next;
@@ -205,46 +206,27 @@ impl Front {
             true => Ok(None),
             false => kvorum_kv::named(spec, args, client.database()),
         };
-        if self.threads.are_open || client.is_on_thread() {
-            let suits = named.as_ref().is_ok_and(|named| {
-                self.suits_thread(
-                    &self.cx.clients[conn],
-                    spec,
-                    named.as_ref().map_or(args, ArgsBuf::as_args),
-                )
-            });
-            self.cx.clients[conn].settling.note(suits);
-            if !suits && self.cx.env.is_thread() {
-                let call = Call::new(request_id, PortMode::Redis, spec, args, 0);
-                self.cx.clients.hold_call(&call, Cause::Loop);
-                return self.send_back(conn);
-            }
+        let qualified = (named.as_ref().ok()).map(|it| it.as_ref().map_or(args, ArgsBuf::as_args));
+        if (self.threads.are_open || client.is_on_thread())
+            && self.needs_loop(conn, spec, qualified)
+        {
+            let call = Call::new(request_id, PortMode::Redis, spec, args, 0);
+            self.cx.clients.hold_call(&call, Cause::Loop);
+            return self.send_back(conn);
         }
         let client = &self.cx.clients[conn];
         if client.restricted.is_some() && !is_for_all() && !client.is_exempt(spec) {
-            let named = named.as_ref().ok().and_then(Option::as_ref);
-            let named = named.map_or(args, ArgsBuf::as_args);
+            let named = qualified.unwrap_or(args);
             if let Err(text) = self.acl.check_permissions(&mut self.cx, conn, spec, named) {
                 return self.cx.clients.refuse(request_id, args, &text);
             }
         }
         let (env, client) = (&self.cx.env, &self.cx.clients[conn]);
-        if env.is_loading
-            && let Some(text) = client.refusal_while_loading(env, spec)
-        {
-            return self.cx.clients.refuse(request_id, args, text);
-        }
-        if env.is_following && following::is_write(spec) && client.is_read_only(env) {
-            return (self.cx.clients).refuse(request_id, args, following::READONLY.as_bytes());
-        }
         let mode = client.mode_for(env, spec);
         let is_routed =
             mode == PortMode::Redis && (!client.is_on_thread() || client.is_one_redis());
-        if mode != PortMode::Redis
-            && env.ranges.ordered() != 0
-            && let Some(text) = client.refusal_by_order(env, spec)
-        {
-            return self.cx.clients.refuse(request_id, args, text.as_bytes());
+        if let Some(text) = refusal_by_state(env, client, spec, mode) {
+            return self.cx.clients.refuse(request_id, args, &text);
         }
         self.monitors.show_request(&mut self.cx, conn, spec, args);
         let named = match named {
@@ -384,6 +366,22 @@ impl Front {
             return Some(held);
         };
         self.cx.clients.conclude(held.request_id, &refusal.into());
+        None
+    }
+}
+
+/// Returns the error for a request that the cluster's present state forbids to this client.
+#[inline]
+fn refusal_by_state(env: &Env, client: &Client, spec: &Spec, mode: PortMode) -> Option<Vec<u8>> {
+    if env.is_loading
+        && let Some(text) = client.refusal_while_loading(env, spec)
+    {
+        Some(text.to_vec())
+    } else if env.is_following && following::is_write(spec) && client.is_read_only(env) {
+        Some(following::READONLY.into())
+    } else if mode != PortMode::Redis && env.ranges.ordered() != 0 {
+        client.refusal_by_order(env, spec).map(String::into_bytes)
+    } else {
         None
     }
 }

@@ -234,10 +234,10 @@ impl Front {
                 } = answered;
                 match answered.denial {
                     Some(sentence) if self.cx.env.is_thread() => {
-                        (self.cx.outboxes).post(LOOP, Letter::Denial(request_id.conn, sentence))
+                        (self.cx.outboxes).post(LOOP, Letter::Denial(request_id.conn, sentence));
                     }
                     Some(sentence) => {
-                        (self.acl).note_denial_in_script(&mut self.cx, request_id.conn, &sentence)
+                        (self.acl).note_denial_in_script(&mut self.cx, request_id.conn, &sentence);
                     }
                     None => {}
                 }

@@ -90,13 +90,21 @@ impl Front {
         }
     }
 
-    /// Returns true if a thread can run a request of this client. Its keys are qualified with their database.
-    pub(super) fn suits_thread(
-        &self,
-        client: &Client,
+    /// Notes whether a client's request suits a thread, and returns true on a thread that it does not suit.
+    /// `args` is `None` if its keys could not be qualified with their database.
+    pub(super) fn needs_loop(
+        &mut self,
+        conn: ConnId,
         spec: &'static Spec,
-        args: Args<'_>,
+        args: Option<Args<'_>>,
     ) -> bool {
+        let suits = args.is_some_and(|args| self.suits_thread(&self.cx.clients[conn], spec, args));
+        self.cx.clients[conn].settling.note(suits);
+        !suits && self.cx.env.is_thread()
+    }
+
+    /// Returns true if a thread can run a request of this client. Its keys are qualified with their database.
+    fn suits_thread(&self, client: &Client, spec: &'static Spec, args: Args<'_>) -> bool {
         let is_one_redis = client.profile.mode == PortMode::Redis;
         // Where a cluster client would get a redirect or an error, the loop gives it.
         let is_served = || {
@@ -168,7 +176,7 @@ impl Front {
             Letter::Script(text) => drop(self.scripts.learn(&text)),
             Letter::Denial(conn, sentence) => {
                 self.acl
-                    .note_denial_in_script(&mut self.cx, conn, &sentence)
+                    .note_denial_in_script(&mut self.cx, conn, &sentence);
             }
             other => unreachable!("a thread has sent {other:?}"),
         }
@@ -259,7 +267,7 @@ impl Front {
         request.is_read_here = true;
         let (ticket, spent) = (self.cx.dispatcher.push_handed(request), keyspace.spent());
         self.pass_to_owner(ticket, spec, version, |replies| {
-            read_contained(spec, args, keyspace, replies)
+            read_contained(spec, args, keyspace, replies);
         });
         let units = keyspace.spent() - spent;
         groups.count_read(spec, args, true, units);

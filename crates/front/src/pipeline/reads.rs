@@ -185,7 +185,7 @@ impl Pipelines {
         }
     }
 
-    /// On a front thread: returns how stale the reads of a flight may be, as [local reads](crate::local_reads).
+    /// On a front thread: returns how stale a flight's reads may be, as [local reads](crate::local_reads).
     fn age_ms_max(&self, cx: &Context, id: QueueId) -> u32 {
         let qualifies = |client: &Client| client.is_one_redis() && client.watched.is_empty();
         if !(cx.env.is_thread()

@@ -105,14 +105,8 @@ pub(crate) fn run(
     let (planted, mut effects) = (Planted::default(), Vec::new());
     let coordinator = Coordinator::new(maps, reduces, rules(&job), planted, &records, &mut effects);
     let exporter = job.keys.clone().map(|target| {
-        Exporter::start(
-            target,
-            coordinator.epoch(),
-            reduces,
-            move |reduce, result| {
-                let _ = to.send(Received::Written { reduce, result });
-            },
-        )
+        let written = move |reduce, result| drop(to.send(Received::Written { reduce, result }));
+        Exporter::start(target, coordinator.epoch(), reduces, written)
     });
     let mut driver = Driver {
         results,

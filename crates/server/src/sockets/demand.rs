@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::usage::{self, Times};
 
-/// Front threads start if the event loop's CPU usage exceeds this, and `SPARE_PERCENT` of another core is idle.
+/// Front threads start if the event loop is busier than this, and `SPARE_PERCENT` of another core is idle.
 const BUSY_PERCENT: u64 = 90;
 const SPARE_PERCENT: u64 = 60;
 /// Front threads stop if the event loop's CPU usage falls below this. They also stop if less than

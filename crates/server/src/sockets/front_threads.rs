@@ -1,4 +1,4 @@
-//! Front threads: each runs a whole front end for some clients, in a loop of the same shape as the event loop.
+//! Front threads: each runs a whole front end for some clients, in a loop shaped like the event loop.
 //!
 //! The cores decide which client is where ([`kvorum_front::Mail`]). This module carries their mail, and with
 //! it the sockets of the clients that move. A front thread makes the system calls of a move, in both
@@ -144,8 +144,8 @@ async fn serve(sockets: Sockets<RouterCore>) {
 }
 
 impl<H: Host> Sockets<H> {
-    /// Creates the sockets of an event loop, and starts a front thread for each further core. `effects` has the
-    /// I/O actions that `host` has already requested.
+    /// Creates the sockets of an event loop, and starts a front thread for each further core. `effects` has
+    /// the I/O actions that `host` has already requested.
     pub(crate) fn start(
         host: H,
         effects: Vec<H::Effect>,

@@ -1,7 +1,7 @@
 //! Writing to clients and links.
 //!
-//! Once a turn the driver writes each connection's output. Waking a task would cost more than the write. Only a
-//! full socket gets a task, which ends when all output is written.
+//! Once a turn the driver writes each connection's output. Waking a task would cost more than the write. Only
+//! a full socket gets a task, which ends when all output is written.
 
 use std::io;
 use std::rc::Rc;

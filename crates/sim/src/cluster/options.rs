@@ -275,10 +275,9 @@ impl Options {
             storm: Duration::from_secs(60),
             operations_min: 2_000,
             clients: prng.range(4, 8) as usize,
-            themes: if is_ordered {
-                Theme::ORDERED
-            } else {
-                Theme::MIXED
+            themes: match is_ordered {
+                true => Theme::ORDERED,
+                false => Theme::MIXED,
             },
             phase_activities: 8,
             think_max: ms(prng.range(40, 120)),

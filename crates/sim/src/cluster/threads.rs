@@ -1,7 +1,7 @@
 //! The simulated front threads of a node or router. They live and die with their process.
 //!
 //! Each runs at random moments, and now and then stands still. Mail is only delayed, like the events of the
-//! sockets that a thread owns. The process turns its threads off and on at random, so that clients move often.
+//! sockets that a thread owns. The process turns its threads off and on at random, so clients move often.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

@@ -20,7 +20,7 @@ fn threaded(options: Options) -> Options {
     }
 }
 
-fn at_node_and_router(scene: impl AsyncFn(&Ring, Port)) {
+fn at_node_and_router(scene: impl AsyncFn(&Ring, Port) + Copy) {
     Ring::run(threaded(options(3)), async |ring| {
         scene(ring, Port::Redis(1)).await;
         scene(ring, Port::Router(0)).await;

@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::cluster::coverage::Mark;
 use crate::cluster::options::{Danger, node_id};
 use crate::cluster::sockets::Arrival;
-use crate::disk::FileName;
+use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
 
 impl Host {
@@ -80,6 +80,26 @@ impl Host {
         drop(judge);
         cluster.saw(seen);
         self.remember(process, &cluster);
+        self.note_repair(process, disk, &cluster);
+        if has_installed && cluster.options.has(Danger::Kill) && state.prng.chance(1, 3) {
+            // Kill the process while it replaces its log by the snapshot that it has just installed.
+            state.ambush = Some(End::Killed);
+        }
+        self.check_suspension(&mut state);
+        let is_over = self.carry_out(&mut state, effects, &cluster);
+        let now = cluster.world.now();
+        if (state.process.iter()).any(|process| process.sockets.threads.have_work(now)) {
+            self.schedule_turn(&mut state);
+        }
+        drop(state);
+        if is_over {
+            self.end(End::Killed);
+            cluster.rise_later(self);
+        }
+    }
+
+    /// Counts the repair of a damaged snapshot, once its file has been replaced.
+    fn note_repair(&self, process: &Process, disk: &Disk, cluster: &Cluster) {
         let node = &process.node;
         let has_state = |group| {
             let replica = node.inspect(GroupId(group));
@@ -96,21 +116,6 @@ impl Host {
             .is_some()
         {
             cluster.hit(Mark::Repairs);
-        }
-        if has_installed && cluster.options.has(Danger::Kill) && state.prng.chance(1, 3) {
-            // Kill the process while it replaces its log by the snapshot that it has just installed.
-            state.ambush = Some(End::Killed);
-        }
-        self.check_suspension(&mut state);
-        let is_over = self.carry_out(&mut state, effects, &cluster);
-        let now = cluster.world.now();
-        if (state.process.iter()).any(|process| process.sockets.threads.have_work(now)) {
-            self.schedule_turn(&mut state);
-        }
-        drop(state);
-        if is_over {
-            self.end(End::Killed);
-            cluster.rise_later(self);
         }
     }
 
