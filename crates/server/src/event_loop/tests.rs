@@ -307,8 +307,8 @@ fn a_place_is_used_again_under_another_generation() {
     });
 }
 
-/// If a client does not read, its socket and then its output buffer fill, and the server stops reading from
-/// it. When the client reads again, it gets all replies.
+/// If a client does not read, its socket and then its output buffer fill, and the server stops running its
+/// requests. When the client reads again, it gets all replies.
 #[test]
 fn a_blocked_client_gets_everything_later() {
     const PINGS: usize = 2_000_000;
@@ -321,17 +321,20 @@ fn a_blocked_client_gets_everything_later() {
         };
         let full = |metrics: &SocketMetrics| metrics.client_bytes_in.get() > 1 << 20;
         rig.run_until("the first megabyte", full);
-        let last_read = Cell::new((0, Instant::now()));
-        rig.run_until("a pause", |metrics| {
-            if last_read.get().0 != metrics.client_bytes_in.get() {
-                last_read.set((metrics.client_bytes_in.get(), Instant::now()));
-            }
-            last_read.get().1.elapsed() > 20 * TICK
-        });
-        assert!(
-            rig.event_loop.metrics.sockets.client_bytes_in.get() < asked,
-            "not read while nothing can be written"
-        );
+        // The pause ends once the client counts as choked, and only the event loop's sockets show it.
+        if !rig.event_loop.core().sockets.post.are_threads_used() {
+            rig.run_until("a pause", |_| {
+                let sockets = &mut rig.event_loop.core().sockets;
+                sockets.table.get(FIRST).is_some_and(|client| client.paused)
+            });
+            assert!(
+                rig.event_loop.metrics.sockets.client_bytes_in.get() < asked,
+                "not read while nothing can be written"
+            );
+        }
+        rig.run_until("all read", |metrics| metrics.client_bytes_in.get() == asked);
+        let counters = *rig.event_loop.core().sockets.host.front().counters();
+        assert!(counters.commands < PINGS as u64, "not run either");
         let reader = std::thread::spawn(move || {
             let mut replies = vec![0; 7 * PINGS];
             client.read_exact(&mut replies).expect("all replies");
