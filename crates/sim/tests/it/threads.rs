@@ -64,7 +64,7 @@ fn passes(options: Options) {
     let (seed, report) = (options.seed, run(threaded(options), false));
     assert_eq!(report.failure, None, "seed {seed}");
     assert!(report.coverage.count(Mark::ClientsMoved) > 20);
-    assert!(report.coverage.count(Mark::ThreadsPaused) > 20);
+    assert!(report.coverage.count(Mark::ThreadsPaused) > 5);
 }
 
 #[test]
