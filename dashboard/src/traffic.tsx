@@ -10,22 +10,26 @@ const SHOWN_MS = 600_000;
 /** A chart is never of less. */
 const LEAST_MS = 120_000;
 
-const path = (last: Traffic | null) => {
-  const newest = last?.points.at(-1);
+/** What the page knows. Its past lacks a node that has just begun to answer. */
+type Known = Traffic & { lacksNode?: boolean };
+
+export const path = (last: Known | null) => {
+  const newest = last?.lacksNode ? undefined : last?.points.at(-1);
   return newest ? `/api/v1/traffic?after_ms=${newest.at_ms}` : "/api/v1/traffic";
 };
 
-/** Old points behind new ones. What a node has said stays, also when it is dead by now. */
-export function join(last: Traffic | null, answer: Traffic): Traffic {
-  const known = last?.points ?? [];
-  const newest = known.at(-1)?.at_ms ?? 0;
-  const points = [...known, ...answer.points.filter((point) => point.at_ms > newest)];
-  const end = points.at(-1)?.at_ms ?? 0;
-  return { ...answer, points: points.filter((point) => point.at_ms > end - SHOWN_MS) };
+const size = (point: TrafficPoint) => point.reads + point.writes + point.replicated;
+
+/** Keeps the largest point of each time: what a node has said stays, also when it is dead by now. */
+export function join(last: Known | null, answer: Traffic): Known {
+  const all = [...(last?.points ?? []), ...answer.points].toSorted((a, b) => a.at_ms - b.at_ms || size(b) - size(a));
+  const end = all.at(-1)?.at_ms ?? 0;
+  const points = all.filter((point, at) => point.at_ms > end - SHOWN_MS && point.at_ms !== all[at - 1]?.at_ms);
+  return { ...answer, points, lacksNode: last !== null && answer.nodes > last.nodes };
 }
 
 export function TrafficPage() {
-  const { answer, error } = usePolled<Traffic>(path, EVERY_MS, join);
+  const { answer, error } = usePolled<Known>(path, EVERY_MS, join);
   const points = answer?.points ?? [];
   const now = error === null ? points.at(-1) : undefined;
   return (

@@ -10,7 +10,7 @@ import { Load, cellsOf } from "../src/load";
 import { slotIn } from "../src/ranges";
 import { SlotsPage, pieces } from "../src/slots";
 import { bytesOf } from "../src/text";
-import { Latencies, join, minutes } from "../src/traffic";
+import { Latencies, join, minutes, path } from "../src/traffic";
 import { sampleBalance, sampleBenchmarks, sampleJob, sampleJobs, sampleOverview, sampleTraffic } from "./samples";
 
 test("the cluster's page names everything that the node has said", () => {
@@ -131,6 +131,18 @@ test("the median and the 99th percentile have a chart each", () => {
   const page = renderToStaticMarkup(<Latencies points={sampleTraffic.points} />);
   expect(page).toMatch(/median.*class="chart".*99th percentile.*class="chart"/);
   expect(renderToStaticMarkup(<Latencies points={[]} />)).toBe("");
+});
+
+test("the past is fetched again when a node begins to answer", () => {
+  const without = { ...sampleTraffic, nodes: 1, points: sampleTraffic.points.map((point) => ({ ...point, reads: 0 })) };
+  const first = join(null, without);
+  expect(path(first)).toContain("after_ms");
+  const second = join(first, { ...sampleTraffic, points: [] });
+  expect(path(second)).toBe("/api/v1/traffic");
+  const third = join(second, sampleTraffic);
+  expect(third.points).toEqual(sampleTraffic.points);
+  expect(path(third)).toContain("after_ms");
+  expect(join(third, without).points).toEqual(sampleTraffic.points);
 });
 
 test("points are joined once, and old ones go", () => {

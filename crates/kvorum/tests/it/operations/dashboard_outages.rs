@@ -14,31 +14,37 @@ use crate::topology::cluster::Up;
 
 const WRITES: u64 = 400;
 
+fn traffic_at(http: u16) -> Traffic {
+    get(&format!("127.0.0.1:{http}"), "/api/v1/traffic").expect("traffic")
+}
+
 /// The writes in the traffic chart of the node with this HTTP port, and the chart's end.
 fn past_writes(http: u16) -> (u64, u64) {
-    let traffic: Traffic = get(&format!("127.0.0.1:{http}"), "/api/v1/traffic").expect("traffic");
+    let traffic = traffic_at(http);
     let writes = traffic.points.iter().map(|point| 2 * point.writes).sum();
     (writes, traffic.points.last().map_or(0, |point| point.at_ms))
 }
 
-/// Goes through the chart of rates with the keyboard, and adds up the writes that it shows.
-fn writes_in_chart(browser: &mut Browser) -> u64 {
+/// Goes through the chart of rates with the keyboard, up to the point at `end_ms`, and adds up its writes.
+fn writes_in_chart(browser: &mut Browser, end_ms: u64) -> u64 {
     text_of(browser, ".chart:has(.recharts-line)");
     browser.evaluate("document.querySelector('.chart svg[tabindex]').focus()");
-    let (mut writes, mut last) = (0, String::new());
+    let end = browser.evaluate(&format!("new Date({end_ms}).toLocaleTimeString('en-GB')"));
+    let (mut writes, mut tip) = (0, String::new());
     loop {
-        let tip = text_of(browser, ".chart .tip");
-        if tip == last {
-            return writes;
-        }
+        tip = wait_for("the next point", || {
+            let next = text_of(browser, ".chart .tip");
+            (next.lines().next() != tip.lines().next()).then_some(next)
+        });
         let mut words = tip.split_whitespace().skip_while(|word| *word != "writes");
         writes += 2 * words
             .nth(1)
             .and_then(|rate| rate.parse::<u64>().ok())
             .expect(&tip);
-        last = tip;
+        if tip.lines().next() == end.as_str() {
+            return writes;
+        }
         browser.press("ArrowRight");
-        browser.wait_for_frames();
     }
 }
 
@@ -68,7 +74,7 @@ fn a_node_dies_and_the_command_on_the_page_starts_it() {
     let client = &mut logged_in(port + 151, "word");
     (0..WRITES).for_each(|_| assert_eq!(say(client, "SET a 1"), "OK"));
     let written_ms = kvorum_transfer::units::now_ms() as u64;
-    let (writes, _) = wait_for("all writes in the chart", || {
+    let (writes, end_ms) = wait_for("all writes in the chart", || {
         Some(past_writes(first)).filter(|(_, end_ms)| *end_ms > written_ms + 3000)
     });
     // The chart has whole writes per second, so each point is rounded.
@@ -117,8 +123,11 @@ fn a_node_dies_and_the_command_on_the_page_starts_it() {
     other.wait_for_text("Everything is where it should be");
 
     browser.wait_for_text("in the last ten minutes");
-    go(other, "traffic", "in the last ten minutes");
-    for shown in [writes_in_chart(&mut browser), writes_in_chart(other)] {
+    for (browser, http) in [(&mut browser, first), (other, second)] {
+        go(browser, "jobs", "No job is known yet");
+        wait_for("all nodes", || (traffic_at(http).nodes == 3).then_some(()));
+        go(browser, "traffic", "in the last ten minutes");
+        let shown = writes_in_chart(browser, end_ms);
         assert!(shown.abs_diff(WRITES) < 20, "{shown}");
     }
     go(&mut browser, "health", "Node 1 went down.");

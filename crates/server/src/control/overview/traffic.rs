@@ -74,7 +74,7 @@ pub struct Ages {
 pub struct Traffic {
     /// Milliseconds from one point to the next.
     pub step_ms: u64,
-    /// The number of nodes that answered, and so are included.
+    /// The number of nodes that answered with samples, and so are included.
     pub nodes: usize,
     pub points: Vec<Point>,
 }
@@ -214,7 +214,8 @@ impl ControlState {
         let own = self.samples(Ages {
             age_ms: Some(age_ms),
         });
-        let series: Vec<Vec<Sample>> = others.chain([own]).collect();
+        // A node that is still starting has not read its samples yet.
+        let series = Vec::from_iter(others.chain([own]).filter(|samples| !samples.is_empty()));
         Traffic {
             step_ms: STEP.as_millis() as u64,
             nodes: series.len(),
