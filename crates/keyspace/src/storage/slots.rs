@@ -2,6 +2,10 @@
 //!
 //! Counters lie in pages of 64 slots, copied on write, so that a view takes one reference and a write under
 //! it copies one page. A page is allocated at its first change.
+//!
+//! A shard that another thread applies is under a new view at each step, and random keys soon reach all
+//! pages. So a copied page is kept as a *spare*. Once its view has ended, the next copy reuses it, and moves
+//! only the slots that have changed since.
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
@@ -77,6 +81,8 @@ struct Page {
     states: Arc<States>,
     /// A bit for each slot that may have changed. Iteration skips the others, instead of reading a megabyte.
     touched: u64,
+    /// A bit for each slot that may differ from the page's spare.
+    changed: u64,
 }
 
 impl Page {
@@ -85,30 +91,54 @@ impl Page {
         Self {
             states: Arc::new([UNTOUCHED; PAGE_SLOTS]),
             touched: 0,
+            changed: 0,
         }
+    }
+
+    /// Replaces the counters by a copy that no view holds. The old ones become the spare.
+    #[cold]
+    #[inline(never)]
+    fn unshare(&mut self, spares: &mut Vec<Option<Arc<States>>>, number: usize) {
+        spares.resize(PAGES, None);
+        let copy = match spares[number].take().filter(Arc::is_unique) {
+            Some(mut spare) => {
+                let states = own(&mut spare);
+                bits_of(self.changed).for_each(|index| states[index] = self.states[index]);
+                spare
+            }
+            None => Arc::new(*self.states),
+        };
+        (spares[number], self.changed) = (Some(std::mem::replace(&mut self.states, copy)), 0);
     }
 
     /// Iterates over this page's slots, with their indexes. Skips the slots that are known to be unchanged.
     fn touched(&self) -> impl Iterator<Item = (usize, &SlotState)> {
-        let mut left = self.touched;
-        std::iter::from_fn(move || {
-            let index = left.trailing_zeros() as usize;
-            left &= left.checked_sub(1)?;
-            Some((index, &self.states[index]))
-        })
+        bits_of(self.touched).map(|index| (index, &self.states[index]))
     }
 }
 
 /// The counters of all slots. Cloning increments one reference count.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Slots {
     pages: Arc<Vec<Option<Page>>>,
+    /// Each page's counters before its last copy. Empty until a page is copied.
+    spares: Vec<Option<Arc<States>>>,
+}
+
+impl Clone for Slots {
+    fn clone(&self) -> Self {
+        Self {
+            pages: Arc::clone(&self.pages),
+            spares: Vec::new(),
+        }
+    }
 }
 
 impl Slots {
     pub(crate) fn new() -> Self {
         Self {
             pages: Arc::new(vec![None; PAGES]),
+            spares: Vec::new(),
         }
     }
 
@@ -132,9 +162,13 @@ impl Slots {
 
     #[inline]
     pub(crate) fn get_mut(&mut self, slot: Slot) -> &mut SlotState {
-        let (page, index) = index_of(slot);
-        let page = own(&mut self.pages)[page].get_or_insert_with(Page::new);
+        let (number, index) = index_of(slot);
+        let page = own(&mut self.pages)[number].get_or_insert_with(Page::new);
+        if !page.states.is_unique() {
+            page.unshare(&mut self.spares, number);
+        }
         page.touched |= 1 << index;
+        page.changed |= 1 << index;
         &mut own(&mut page.states)[index]
     }
 
@@ -180,6 +214,15 @@ impl Slots {
     }
 }
 
+/// Yields the positions of the bits that are set, from the lowest.
+fn bits_of(mut left: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let index = left.trailing_zeros() as usize;
+        left &= left.checked_sub(1)?;
+        Some(index)
+    })
+}
+
 fn index_of(slot: Slot) -> (usize, usize) {
     let slot = usize::from(slot.get());
     (slot / PAGE_SLOTS, slot % PAGE_SLOTS)
@@ -206,6 +249,44 @@ mod tests {
         assert_eq!(versions(&view, 0), [(0, 1), (16383, 2)]);
         assert_eq!(versions(&slots, 1), [(100, 4), (16383, 2)]);
         assert_eq!(slots.get(Slot(5)), &UNTOUCHED);
+    }
+
+    #[test]
+    fn views_that_end_in_any_order_stay_as_they_were() {
+        let (mut slots, mut model, mut views) = (Slots::new(), vec![0; 200], Vec::new());
+        let mut prng = kvorum_base::Prng::new(1);
+        for _ in 0..2000 {
+            match prng.below(8) {
+                0 | 1 => views.push((slots.clone(), model.clone())),
+                2 => views.clear(),
+                3 if !views.is_empty() => drop(views.remove(0)),
+                4 if !views.is_empty() && prng.below(20) == 0 => (slots, model) = views[0].clone(),
+                _ => {
+                    let slot = prng.below(200) as u16;
+                    model[usize::from(slot)] += 1;
+                    slots.next_version(Slot(slot));
+                }
+            }
+            let all = views.iter().map(|(view, model)| (view, model));
+            for (view, model) in all.chain([(&slots, &model)]) {
+                assert_eq!(
+                    Vec::from_iter((0..200).map(|slot| view.get(Slot(slot)).version)),
+                    *model
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn views_that_follow_each_other_need_only_two_copies_of_a_page() {
+        let mut slots = Slots::new();
+        let mut write = || {
+            let _view = slots.clone();
+            std::ptr::from_mut(slots.get_mut(Slot(0)))
+        };
+        let places = [write(), write()];
+        let _allocation = Page::new();
+        assert_eq!([write(), write()], places);
     }
 
     #[test]
