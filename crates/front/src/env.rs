@@ -89,7 +89,12 @@ impl Env {
     }
 
     pub(crate) fn has_passed(&self, deadline_tick: u64) -> bool {
-        deadline_tick <= self.now_tick.saturating_sub(self.pause.ticks())
+        deadline_tick <= self.passed_tick()
+    }
+
+    /// Returns the latest deadline that has passed.
+    pub(crate) fn passed_tick(&self) -> u64 {
+        self.now_tick.saturating_sub(self.pause.ticks())
     }
 
     pub(crate) fn ms_since(&self, tick: u64) -> u64 {

@@ -384,6 +384,19 @@ pub const ABANDONED_TICKS: u64 = 100;
 /// it goes alone.
 pub(crate) const AVOIDED_WAIT_TICKS: u64 = 100;
 
+/// The most missed ticks by which windows decay at once.
+pub(crate) const DECAY_TICKS_MAX: u64 = 100;
+
+/// Under overload, the batches for a shard are throttled so that each is answered within about so many ticks.
+pub(crate) const BATCH_WINDOW_TICKS: usize = 100;
+
+/// The cost of a shard's batches that may always be in flight.
+pub(crate) const BATCH_WINDOW_COST_MIN: usize = BURST_COST_MAX;
+
+/// What a client's run in a batch costs in its window, beside its bytes. A short command may be a long
+/// script, so a shard gets at most 64 runs before it has shown how fast it answers them.
+pub(crate) const RUN_COST: usize = BATCH_WINDOW_COST_MIN / 64;
+
 /// So many lone writes of the same window may always be in flight.
 pub(crate) const LONE_WRITES_MIN: usize = 2;
 

@@ -326,7 +326,7 @@ impl Front {
             self.pubsub.announce_pause(stall);
         }
         let env = &mut self.cx.env;
-        if let Some(ticks) = env.starvation.tick(env.now_us / 1000 / env.config.tick_ms)
+        if let Some(ticks) = env.starvation.tick(env.clock_tick())
             && !env.is_router()
             && Feature::StarvationNotices.is_on_at(env.level)
         {

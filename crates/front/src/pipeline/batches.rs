@@ -3,12 +3,14 @@
 //! A batch is one sub-request, with one admission and one receipt. A member that has stopped goes alone next,
 //! and then waits for its key or gets its error like any request. So do the first members of a refused batch.
 //!
+//! A shard cannot refuse what it has logged, however long that takes to apply. So a [`Window`] for each shard
+//! keeps the runs here that it would not answer within about a second.
+//!
 //! A hot key that shared bursts use is locked nearly all the time, so each write of it would stop. Such
 //! writes therefore join those bursts, although they need only one shard.
 
 use std::collections::BTreeMap;
 
-use kvorum_base::Slot;
 use kvorum_kv::batch::answer::{Answer, Results};
 use kvorum_kv::batch::{BATCH, Builder};
 use kvorum_kv::burst::Role;
@@ -19,13 +21,15 @@ use super::Pipelines;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::runs::Runs;
+use super::window::{Decay, Window, take_waiters};
+use crate::backend::Shard;
 use crate::bugs;
 use crate::context::{Context, own_call_of};
 use crate::dispatch::table::{Owner, SubRequest};
 use crate::env::Env;
 use crate::limits::{
-    BURST_COST_MAX, PUBLISHING_PAUSE_TICKS, SHARING_PAUSE_TICKS, SMALL_READ_BYTES,
-    STOPPED_KEYS_MAX, STOPPED_KEYS_TICKS,
+    BATCH_WINDOW_COST_MIN, BATCH_WINDOW_TICKS, BURST_COST_MAX, PUBLISHING_PAUSE_TICKS, RUN_COST,
+    SHARING_PAUSE_TICKS, SMALL_READ_BYTES, STOPPED_KEYS_MAX, STOPPED_KEYS_TICKS,
 };
 use crate::outcome::{Outcome, Reason};
 
@@ -36,6 +40,10 @@ const REPLY_LOST: Outcome<'_> = Outcome::Unknown(
 #[derive(Default, Debug)]
 pub(super) struct Batches {
     pub(super) runs: Runs,
+    /// One with batches in flight is never removed.
+    windows: BTreeMap<Shard, Window>,
+    /// The window of each batch in flight, its cost there, and the clock's tick when it was sent.
+    shares: BTreeMap<u64, (Shard, usize, u64)>,
     /// No batch is sent before this tick, since a node has refused one for a lasting reason.
     paused_until_tick: u64,
     /// Scripts stay out of batches until this tick. One that has stopped probably needs the keys of other
@@ -58,7 +66,7 @@ impl StoppedKeys {
         }
     }
 
-    pub(super) fn tick(&mut self, env: &Env) {
+    fn tick(&mut self, env: &Env) {
         self.0.retain(|_, until_tick| env.now_tick < *until_tick);
     }
 
@@ -89,6 +97,39 @@ impl Batches {
         }
     }
 
+    /// Returns a shard that has due runs and room for them.
+    pub(super) fn due_shard(&self) -> Option<Shard> {
+        let mut shards = self.runs.due.keys().copied();
+        shards.find(|shard| self.windows.get(shard).is_none_or(Window::has_room))
+    }
+
+    pub(super) fn take_waiters(
+        &mut self,
+        is_meant: impl Fn(QueueId, &Window) -> bool,
+    ) -> Vec<QueueId> {
+        take_waiters(&mut self.runs.due, &self.windows, is_meant)
+    }
+
+    pub(super) fn tick(&mut self, env: &Env, decay: Decay) {
+        self.stopped_keys.tick(env);
+        (self.windows).retain(|_, window| window.tick(BATCH_WINDOW_TICKS, decay));
+    }
+
+    /// Returns the queues of a batch that has ended, and frees its share of the window.
+    fn end(&mut self, number: u64, outcome: &Outcome<'_>, env: &Env) -> Vec<QueueId> {
+        let (shard, cost, sent_tick) = self.shares.remove(&number).expect("a batch that was sent");
+        let window = self.windows.get_mut(&shard).expect("a window in use");
+        // A slow batch counts only in part. Otherwise each would be followed by a larger and slower one.
+        let ticks = env.clock_tick().saturating_sub(sent_tick) as usize;
+        let timely = (cost * BATCH_WINDOW_TICKS).div_ceil(ticks.max(BATCH_WINDOW_TICKS));
+        window.ended(cost - timely, None);
+        window.ended(
+            timely,
+            matches!(outcome, Outcome::Done(_)).then(|| env.deadline_tick()),
+        );
+        self.runs.end(number)
+    }
+
     fn pause_scripts(&mut self, env: &Env, ticks: u64) {
         self.scripts_paused_until_tick = self.scripts_paused_until_tick.max(env.now_tick + ticks);
     }
@@ -96,43 +137,58 @@ impl Batches {
 
 impl Pipelines {
     pub(super) fn send_batches(&mut self, cx: &mut Context) {
-        while let Some((_, due)) = self.batches.runs.due.pop_first() {
-            let mut due = due.into_iter().peekable();
-            while let Some(first) = due.peek() {
-                let slot = (cx.env.ranges).slot_of(self.queues[*first].members[0].first_key());
-                self.send_batch(cx, slot, &mut due);
+        while let Some(shard) = self.batches.due_shard() {
+            let mut due = self.batches.runs.due.remove(&shard).unwrap_or_default();
+            let count = self.send_batch(cx, shard, &due);
+            if count < due.len() {
+                due.drain(..count);
+                self.batches.runs.due.insert(shard, due);
             }
         }
     }
 
-    /// Sends as many of the due runs as fit one batch.
-    fn send_batch(
-        &mut self,
-        cx: &mut Context,
-        slot: Slot,
-        due: &mut impl Iterator<Item = QueueId>,
-    ) {
-        let (mut builder, mut ids) = (Builder::new(slot), Vec::with_capacity(due.size_hint().0));
-        let mut deadline_tick = 0;
+    /// Sends as many of the due runs as fit one batch and the window. Returns their number.
+    fn send_batch(&mut self, cx: &mut Context, shard: Shard, due: &[QueueId]) -> usize {
+        let mut window = *(self.batches.windows.entry(shard))
+            .or_insert_with(|| Window::new(BATCH_WINDOW_COST_MIN, cx.env.deadline_tick()));
+        let slot = (cx.env.ranges).slot_of(self.queues[due[0]].members[0].first_key());
+        let (mut builder, mut ids) = (Builder::new(slot), Vec::with_capacity(due.len()));
+        let (mut count, mut cost, mut deadline_tick) = (0, 0, 0);
         while builder.bytes() < BURST_COST_MAX
-            && let Some(id) = due.next()
+            && cost < window.room()
+            && let Some(&id) = due.get(count)
         {
-            if self.add_run(cx, id, &mut builder) {
+            count += 1;
+            // The client may have left while it waited for room. Its pop would then lose an element.
+            let has_left = || {
+                cx.clients
+                    .get(id.0)
+                    .is_none_or(|client| client.is_half_closed)
+            };
+            if self.queues[id].has_tentative && has_left() {
+                self.hand_back(cx, id);
+            } else if self.add_run(cx, id, &mut builder) {
+                self.queues.renew(cx, id, &window);
                 deadline_tick = deadline_tick.max(self.flight_deadline(cx, id));
                 ids.push(id);
+                cost = builder.bytes() + ids.len() * RUN_COST;
             } else {
                 self.queues.end_flight(id);
             }
         }
         if ids.is_empty() {
-            return;
+            return count;
         }
         cx.env.counters.batches += 1;
-        let (call, owner) = (
-            own_call_of(&BATCH, deadline_tick),
-            Owner::Batch(self.batches.runs.begin(ids)),
-        );
+        let number = self.batches.runs.begin(ids);
+        window.sent(cost);
+        self.batches.windows.insert(shard, window);
+        self.batches
+            .shares
+            .insert(number, (shard, cost, cx.env.clock_tick()));
+        let (call, owner) = (own_call_of(&BATCH, deadline_tick), Owner::Batch(number));
         cx.send_request(SubRequest::new(&call, builder.into_request(), slot, owner));
+        count
     }
 
     /// Encodes a queue's flight, as far as the batch has room. A command with wrong arguments gets its error
@@ -160,7 +216,7 @@ impl Pipelines {
     }
 
     pub(crate) fn batch_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
-        let ids = self.batches.runs.end(number);
+        let ids = self.batches.end(number, outcome, &cx.env);
         if cx.clients.stamps.is_on() {
             for member in ids.iter().flat_map(|id| self.queues[*id].burst()) {
                 cx.stamp_keys(member.spec, member.args.as_args());

@@ -21,7 +21,7 @@ use super::plan::Sharing;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::split::{Placement, Split};
-use super::window::Window;
+use super::window::{Decay, Window, take_waiters};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
@@ -100,16 +100,11 @@ impl Bursts {
         self.windows.get(&route).is_none_or(Window::has_room)
     }
 
-    /// Removes and returns those waiters for room in a window that `is_meant` selects.
-    pub(super) fn take_waiters(&mut self, is_meant: impl Fn(QueueId) -> bool) -> Vec<QueueId> {
-        let mut taken = Vec::new();
-        self.waiting.retain(|route, waiting| {
-            if !self.windows.get(route).is_none_or(Window::has_room) {
-                taken.extend(waiting.extract_if(.., |id| is_meant(*id)));
-            }
-            !waiting.is_empty()
-        });
-        taken
+    pub(super) fn take_waiters(
+        &mut self,
+        is_meant: impl Fn(QueueId, &Window) -> bool,
+    ) -> Vec<QueueId> {
+        take_waiters(&mut self.waiting, &self.windows, is_meant)
     }
 
     pub(super) fn note_need(&mut self, sharing: Sharing, env: &Env) {
@@ -178,10 +173,11 @@ impl Bursts {
 }
 
 impl Pipelines {
-    pub(super) fn tick_bursts(&mut self, cx: &Context) {
+    pub(super) fn tick_bursts(&mut self, cx: &Context, decay: Decay) {
         let (bursts, env) = (&mut self.bursts, &cx.env);
-        (bursts.windows)
-            .retain(|_, window| window.tick(BURST_WINDOW_TICKS, |tick| env.has_passed(tick)));
+        // These windows are so short that one long turn would close them, although its burst was answered.
+        let decay = Decay { ticks: 1, ..decay };
+        (bursts.windows).retain(|_, window| window.tick(BURST_WINDOW_TICKS, decay));
         (bursts.ahead).retain(|_, (_, until_tick)| env.now_tick < *until_tick);
         bursts.was_epoch_refused = false;
         if cx.dispatcher.remote.are_all_slots_led() {
@@ -249,10 +245,8 @@ impl Pipelines {
             self.bursts.waiting.insert(route, waiting.split_off(count));
         }
         for &id in &waiting {
-            if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline())
-                && self.queues[id].refusals == 0
-            {
-                self.queues[id].extend_deadline(tick);
+            if self.queues[id].refusals == 0 {
+                self.queues.renew(cx, id, window);
             }
         }
         // The bursts of rivals run one after the other, and a small one takes as many commits as a large one.
@@ -262,10 +256,13 @@ impl Pipelines {
         self.send_burst(cx, waiting, Some((route, cost)), is_epoch, groups);
     }
 
-    /// Puts the commands that were waiting for a multi-client batch back into their connections' queues.
-    pub(super) fn recall_shared_bursts(&mut self) {
+    /// Puts the commands that wait for a batch, a burst or room back into their connections' queues.
+    pub(super) fn recall_waiters(&mut self) {
         let waiting = std::mem::take(&mut self.bursts.waiting).into_values();
-        for id in waiting.flatten().chain(self.bursts.postponed.drain(..)) {
+        let waiting = waiting
+            .chain(std::mem::take(&mut self.batches.runs.due).into_values())
+            .flatten();
+        for id in waiting.chain(self.bursts.postponed.drain(..)) {
             self.queues.end_flight(id);
         }
         self.recall_lone_writes();

@@ -5,9 +5,6 @@
 //! for keys, a [`Window`] keeps most of them here. The two lowest shards of a write choose its window, so
 //! that a slow shard holds up few that do not need it.
 //!
-//! Windows follow the clock. If they counted only the ticks that a node sees, an overloaded home would miss
-//! most, its own window would grow, and the writes of other front ends would starve.
-//!
 //! There is no limit while another shard has no primary. It may hold keys, whose waiters would fill the
 //! window.
 
@@ -15,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
-use super::window::Window;
+use super::window::{Decay, Window};
 use super::{Pipelines, shard_of};
 use crate::backend::Shard;
 use crate::backend::local::Groups;
@@ -46,8 +43,6 @@ pub(super) struct LoneWrites {
     windows: BTreeMap<Pair, (Window, Option<u64>)>,
     /// The queues that wait for room in each window, oldest first. No list is empty.
     waiting: BTreeMap<Pair, VecDeque<QueueId>>,
-    /// The clock at the last decay of the windows.
-    decayed_at: u64,
 }
 
 impl LoneWrites {
@@ -56,26 +51,26 @@ impl LoneWrites {
     }
 
     /// Removes and returns the waiters that `is_meant` selects.
-    pub(super) fn take_waiters(&mut self, is_meant: impl Fn(QueueId) -> bool) -> Vec<QueueId> {
+    pub(super) fn take_waiters(
+        &mut self,
+        is_meant: impl Fn(QueueId, &Window) -> bool,
+    ) -> Vec<QueueId> {
         let mut taken = Vec::new();
-        self.waiting.retain(|_, waiting| {
-            taken.extend(waiting.iter().filter(|id| is_meant(**id)));
-            waiting.retain(|id| !is_meant(*id));
+        self.waiting.retain(|pair, waiting| {
+            let (window, _) = &self.windows[pair];
+            taken.extend(waiting.iter().filter(|id| is_meant(**id, window)));
+            waiting.retain(|id| !is_meant(*id, window));
             !waiting.is_empty()
         });
         taken
     }
 
-    pub(super) fn tick(&mut self, env: &Env) {
-        let before = std::mem::replace(&mut self.decayed_at, env.clock_tick());
-        let passed =
-            (self.decayed_at.saturating_sub(before) as usize).clamp(1, LONE_LATENCY_TICKS_MAX);
+    pub(super) fn tick(&mut self, decay: Decay) {
         self.windows.retain(|pair, (window, quickest)| {
             // Slow disks and distant nodes are no overload.
             let ticks = quickest.unwrap_or(0) as usize * LONE_LATENCY_FACTOR;
             let ticks = ticks.clamp(BURST_WINDOW_TICKS, LONE_LATENCY_TICKS_MAX);
-            (0..passed).all(|_| window.tick(ticks, |tick| env.has_passed(tick)))
-                || self.waiting.contains_key(pair)
+            window.tick(ticks, decay) || self.waiting.contains_key(pair)
         });
     }
 }
@@ -163,11 +158,8 @@ impl Pipelines {
                 && let Some(id) = waiting.pop_front()
             {
                 self.queues.end_flight(id);
-                let queue = &mut self.queues[id];
-                if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline()) {
-                    queue.extend_deadline(tick);
-                }
-                queue.share = Some(take_share(window, *pair, env));
+                self.queues.renew(cx, id, window);
+                self.queues[id].share = Some(take_share(window, *pair, env));
             }
             !waiting.is_empty()
         });
@@ -180,11 +172,11 @@ impl Pipelines {
     /// 2. The next burst waits behind them, times out, and is dissolved too.
     pub(super) fn regroup_lone_writes(&mut self, cx: &Context) {
         for (pair, waiting) in &self.lone_writes.waiting {
-            let renewed = self.lone_writes.windows[pair].0.renewed_deadline();
             for id in waiting {
                 let queue = &mut self.queues[*id];
                 queue.window = queue.window.max(1);
-                queue.extend_deadline(cx.clients.get(id.0).and(renewed).unwrap_or(0));
+                self.queues
+                    .renew(cx, *id, &self.lone_writes.windows[pair].0);
             }
         }
         self.recall_lone_writes();
@@ -192,32 +184,8 @@ impl Pipelines {
 
     /// Puts the commands that wait for room back into their connections' queues.
     pub(super) fn recall_lone_writes(&mut self) {
-        for id in self.lone_writes.take_waiters(|_| true) {
+        for id in self.lone_writes.take_waiters(|_, _| true) {
             self.queues.end_flight(id);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_window_shrinks_also_in_the_ticks_that_its_node_misses() {
-        let size_after = |ticks: &[u64]| {
-            let (mut lone, mut env) = (LoneWrites::default(), Env::default());
-            let (mut window, pair) = (Window::new(0, 500), [Shard::Here(0), Shard::Here(1)]);
-            window.sent(100 * COST);
-            window.ended(100 * COST, Some(500));
-            lone.windows.insert(pair, (window, None));
-            env.config.tick_ms = 10;
-            for tick in ticks {
-                (env.now_tick, env.now_us) = (env.now_tick + 1, tick * 10_000);
-                lone.tick(&env);
-            }
-            lone.windows[&pair].0.size() / COST
-        };
-        assert_eq!(size_after(&Vec::from_iter(1..=20)), 25);
-        assert_eq!(size_after(&[20]), 25);
     }
 }

@@ -13,8 +13,8 @@
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
 //! - [`batches`], [`read_batches`]: writes for one shard, and reads at its replica in this process;
 //!   [`runs`]: what they share; [`tentative`]: blocking pops and counts in them;
-//! - [`logged`]: other bursts through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
-//! - [`lone`]: how many writes over shards go outside those bursts;
+//! - [`logged`]: other bursts through a log; [`epochs`], [`homes`]: where;
+//! - [`lone`]: writes over shards outside those bursts; [`window`]: how much of each kind at a time;
 //! - [`reads`]: other reads; [`split`]: the parts of a burst by shard;
 //! - [`speculation`]: scripts, transactions and polls that might only read, and reads that combine shards.
 //!
@@ -59,16 +59,20 @@ use crate::settings::{PIPELINE_ORDERS, Setting};
 use batches::Batches;
 use logged::Bursts;
 use plan::{Plan, PlanHints, Sharing};
-use queue::{Flight, Member, cost_of};
+use queue::{Flight, Member, Queue, cost_of};
 use queues::{QueueId, Queues, Scope};
 use read_batches::ReadBatches;
 use reads::Readings;
 use speculation::long::LongSpeculation;
 use speculation::{Eligibility, Speculations};
 use tentative::is_tentative;
+use window::{Decay, Window};
 
 const LATE: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN an earlier command of this connection was not answered in time; nothing was done",
+);
+const BUSY: RequestRefusal = RequestRefusal::unavailable(
+    "TRYAGAIN the shard has not answered earlier requests in time; nothing was done",
 );
 const ABANDONED: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN the cluster is busy, and this connection has closed its sending side; nothing was done",
@@ -84,6 +88,8 @@ pub(crate) struct Pipelines {
     read_batches: ReadBatches,
     readings: Readings,
     speculations: Speculations,
+    /// The clock at the last decay of the windows.
+    decayed_at: u64,
 }
 
 /// Returns true if all of a client's pipelined commands must run in order, not just those on the same key.
@@ -327,7 +333,7 @@ impl Pipelines {
         refusal: &RequestRefusal,
         is_meant: impl Fn(&Member) -> bool,
     ) {
-        self.recall_shared_bursts();
+        self.recall_waiters();
         for id in self.queues.ids_of(conn).collect::<Vec<_>>() {
             self.refuse_members(cx, id, refusal, |_, member| is_meant(member));
         }
@@ -335,7 +341,7 @@ impl Pipelines {
 
     /// Refuses all commands that are not in flight.
     pub(crate) fn refuse_all(&mut self, cx: &mut Context, refusal: &RequestRefusal) {
-        self.recall_shared_bursts();
+        self.recall_waiters();
         for id in self.queues.ids().collect::<Vec<_>>() {
             self.refuse_members(cx, id, refusal, |_, _| true);
         }
@@ -378,31 +384,55 @@ impl Pipelines {
         }
     }
 
+    /// Ends the flights of the queues that wait for room in a window and that `is_meant` selects.
+    fn take_waiters(
+        &mut self,
+        is_meant: impl Fn(QueueId, &Queue, &Window) -> bool,
+    ) -> Vec<QueueId> {
+        let is_meant = |id, window: &Window| is_meant(id, &self.queues[id], window);
+        let mut ids = self.batches.take_waiters(is_meant);
+        ids.extend(self.bursts.take_waiters(is_meant));
+        ids.extend(self.lone_writes.take_waiters(is_meant));
+        ids.iter().for_each(|id| self.queues.end_flight(*id));
+        ids
+    }
+
     /// Drops the commands that have long waited for room in a window, if their clients have left. A
     /// client with further commands keeps all, since those may rely on the earlier ones.
     fn drop_abandoned(&mut self, cx: &mut Context) {
         let has_left = |client: &Client| {
             client.is_half_closed && client.held.is_empty() && client.backlog.is_empty()
         };
-        let is_abandoned = |id: QueueId| {
+        for id in self.take_waiters(|id, queue, _| {
             cx.clients.get(id.0).is_none_or(has_left)
-                && self.queues[id].waited_ticks(&cx.env) >= ABANDONED_TICKS
-        };
-        let mut ids = self.bursts.take_waiters(is_abandoned);
-        ids.extend(self.lone_writes.take_waiters(is_abandoned));
-        for id in ids {
-            self.queues[id].flight = Flight::None;
+                && queue.waited_ticks(&cx.env) >= ABANDONED_TICKS
+        }) {
             self.refuse_members(cx, id, &ABANDONED, |_, _| true);
         }
     }
 
+    /// Refuses the commands that have waited until their deadline in a window that has had no answer either.
+    /// If they were sent now, their outcome would be unknown.
+    fn refuse_overdue(&mut self, cx: &mut Context) {
+        for id in self.take_waiters(|_, queue, window| {
+            !window.has_room()
+                && (cx.env).has_passed(queue.deadline_tick().max(window.deadline_tick()))
+        }) {
+            self.refuse_members(cx, id, &BUSY, |cx, member| {
+                member.deadline_tick <= grace_tick(&cx.env)
+            });
+        }
+    }
+
     pub(crate) fn tick(&mut self, cx: &mut Context) {
+        let decay = Decay::since(&mut self.decayed_at, cx);
+        self.tick_bursts(cx, decay);
+        self.batches.tick(&cx.env, decay);
+        self.lone_writes.tick(decay);
         if cx.env.now_tick.is_multiple_of(DEADLINE_CHECK_TICKS) {
             self.drop_abandoned(cx);
+            self.refuse_overdue(cx);
         }
-        self.tick_bursts(cx);
-        self.batches.stopped_keys.tick(&cx.env);
-        self.lone_writes.tick(&cx.env);
         self.speculations.retry_long_runs();
     }
 
@@ -425,6 +455,7 @@ impl Pipelines {
     pub(crate) fn has_work(&self, now_us: u64) -> bool {
         self.queues.has_due()
             || self.speculations.has_work()
+            || self.batches.due_shard().is_some()
             || self.bursts.due_route(now_us).is_some()
             || !self.queues.ended_shares.is_empty()
             || self.lone_writes.has_work()

@@ -18,7 +18,9 @@ use super::lone::Share;
 use super::queue::{Flight, Member, Queue};
 use super::speculation::Eligibility;
 use super::tentative::is_tentative;
+use super::window::Window;
 use crate::backend::Shard;
+use crate::context::Context;
 use crate::limits::{
     SPARE_BUFFER_BYTES_MAX, SPARE_BUFFERS_MAX, SPARE_MEMBERS_MAX, SPARE_QUEUES_MAX,
 };
@@ -198,6 +200,15 @@ impl Queues {
             (count, cost) = (count + 1, cost + own_cost);
         }
         (count, cost)
+    }
+
+    /// Renews the deadline of a queue that leaves a window in which others were answered, unless its client
+    /// has left.
+    #[inline]
+    pub(super) fn renew(&mut self, cx: &Context, id: QueueId, window: &Window) {
+        if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline()) {
+            self[id].extend_deadline(tick);
+        }
     }
 
     pub(super) fn has_due(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The runs of the batches of one kind: those that wait for the end of the turn, and those in flight.
+//! The runs of the batches of one kind: those that wait for the end of the turn or for room, and those in flight.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +35,9 @@ impl Runs {
         self.sent.remove(&number).expect("a batch that was sent")
     }
 
-    /// Returns the number of runs in flight, less one for each batch.
+    /// Returns the number of runs, less one for each batch in flight.
     pub(super) fn further(&self) -> usize {
-        self.sent.values().map(|ids| ids.len() - 1).sum()
+        let sent = self.sent.values().map(|ids| ids.len() - 1);
+        sent.chain(self.due.values().map(Vec::len)).sum()
     }
 }

@@ -1,4 +1,4 @@
-//! Crowds of clients that write over shards: they share loans, and hold up few others.
+//! Crowds of clients that write: they share loans, wait at their nodes, and hold up few others.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -185,6 +185,56 @@ fn the_writes_of_a_crowd_that_has_left_are_dropped_while_they_wait() {
         assert!((15..30).contains(&count), "{count}");
         assert_eq!(ask(&clients[99], "GET c").await, count.to_string());
     });
+}
+
+#[test]
+fn a_shard_gets_only_a_few_writes_of_a_crowd_until_it_answers() {
+    Ring::run(options(3), async |ring| {
+        assert_served(ring, &crowd(ring, &[1], 1, "INCR c")).await;
+        ring.stall_requests(2, 1_500);
+        let clients = crowd(ring, &[1], 300, "INCR c");
+        ring.sent_within(100).await;
+        assert_eq!(ask(&ring.connect(1), "INCR a").await, "1");
+        clients[..290].iter().for_each(Session::close);
+        let count: u32 = outcome(ring, &clients[299]).await.parse().unwrap();
+        assert_eq!(count, 1 + 64 + 10);
+    });
+}
+
+#[test]
+fn a_pop_that_waits_for_room_takes_nothing_once_its_client_has_left() {
+    Ring::run(options(3), async |ring| {
+        let (worker, other) = (ring.connect(1), ring.connect(1));
+        assert_eq!(ask(&other, "RPUSH {c}jobs job").await, "1");
+        ring.stall_requests(2, 500);
+        let _clients = crowd(ring, &[1], 100, "INCR c");
+        ring.sent_within(50).await;
+        tell(ring, &worker, "INCR c; BLPOP {c}jobs 0").await;
+        worker.close();
+        ring.sent_within(2_000).await;
+        assert_eq!(ask(&other, "LLEN {c}jobs").await, "1");
+    });
+}
+
+#[test]
+fn a_crowd_that_waits_beyond_its_deadline_is_refused_unsent() {
+    for (line, sent_max) in [("INCR c".to_owned(), 64), (Way::Lone.script("c a"), 20)] {
+        Ring::run(options(3), async |ring| {
+            assert_served(ring, &Way::Lone.crowd(ring, &[1], 5, "c a")).await;
+            ring.sent_within(100).await;
+            ring.stall_requests(2, 8_000);
+            let clients = crowd(ring, &[1], 300, &line);
+            ring.sent_within(12_000).await;
+            let mut refused = 0;
+            for client in &clients {
+                let reply = client.received().await.pop().expect("a reply");
+                refused += u32::from(reply.args().contains("TRYAGAIN"));
+            }
+            let count: u32 = ask(&clients[0], "GET c").await.parse().unwrap();
+            assert!(refused >= 300 - sent_max, "{line}: {refused}");
+            assert!(count - 5 <= 300 - refused, "{line}: {count} and {refused}");
+        });
+    }
 }
 
 #[test]
