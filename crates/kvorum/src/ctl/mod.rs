@@ -8,6 +8,7 @@ mod balance;
 mod can_stop;
 mod changes;
 mod cluster;
+mod draining;
 mod export;
 mod headline;
 mod hosts;

@@ -6,7 +6,7 @@ use kvorum_server::control::cluster::OperatorCommand;
 
 use super::cluster::{Access, give, print_json};
 use super::survey::Survey;
-use super::{can_stop, hosts};
+use super::{can_stop, draining, hosts};
 
 #[derive(Subcommand)]
 pub(super) enum Nodes {
@@ -16,7 +16,13 @@ pub(super) enum Nodes {
     /// keep an up-to-date majority without it
     CanStop(can_stop::Options),
     /// Move the replicas of a node or host to other nodes, and place no new replicas there
-    Drain(Target),
+    Drain {
+        #[command(flatten)]
+        target: Target,
+        /// Wait until the replicas have moved. Fail at once if no other node can take them
+        #[arg(long)]
+        wait: bool,
+    },
     /// Allow replicas on a drained node or host again
     Undrain(Target),
     /// Remove a drained, dead or damaged node that has no replicas left
@@ -44,25 +50,49 @@ pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<
     match *command {
         Nodes::List => list(&poll()?.0, access),
         Nodes::CanStop(ref options) => can_stop::run(named, options, access.json),
-        Nodes::Drain(ref target) | Nodes::Undrain(ref target) => {
-            let (survey, entrances) = poll()?;
-            let draining = matches!(command, Nodes::Drain(_));
-            if let Some(host) = &target.host {
-                return hosts::drain(&survey, host, draining, access);
+        Nodes::Drain { ref target, wait } => {
+            let survey = poll()?.0;
+            let nodes = target.nodes(&survey)?;
+            if wait {
+                draining::check(&survey, &nodes)?;
             }
-            let node = target.node.expect("clap requires a node or a host");
-            note_shared_address(&survey, node);
-            Ok(give(
-                &entrances,
-                &OperatorCommand::DrainNode { node, draining },
-                access,
-            )?)
+            set_draining(&survey, target, true, access)?;
+            if wait {
+                draining::wait(named, &nodes)
+            } else {
+                Ok(())
+            }
         }
+        Nodes::Undrain(ref target) => set_draining(&poll()?.0, target, false, access),
         Nodes::Remove { node } => {
             let (survey, entrances) = poll()?;
             remove(&survey, entrances, node, access)
         }
     }
+}
+
+impl Target {
+    fn nodes(&self, survey: &Survey) -> Result<Vec<u64>, String> {
+        match &self.host {
+            Some(host) => hosts::nodes_on(survey, host),
+            None => Ok(Vec::from_iter(self.node)),
+        }
+    }
+}
+
+fn set_draining(
+    survey: &Survey,
+    target: &Target,
+    draining: bool,
+    access: &Access,
+) -> Result<(), String> {
+    if let Some(host) = &target.host {
+        return hosts::drain(survey, host, draining, access);
+    }
+    let node = target.node.expect("clap requires a node or a host");
+    note_shared_address(survey, node);
+    let order = OperatorCommand::DrainNode { node, draining };
+    Ok(give(&survey.entrances()?, &order, access)?)
 }
 
 fn list(survey: &Survey, access: &Access) -> Result<(), String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_of};
-use crate::support::process::{TempDir, free_port, wait_for};
+use crate::support::process::{TempDir, free_port, refused, wait_for};
 use crate::support::resp::{Client, Reply};
 use crate::topology::moves::{layout, orders, wait_until_settled};
 
@@ -96,6 +96,9 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
         }
     };
     count_at_the_first(1);
+    let cluster = format!("--cluster={}", nodes[1].http());
+    let refusal = refused(&["ctl", &cluster, "nodes", "drain", "1", "--wait"]);
+    assert!(refusal.contains("only 2 would be left"), "{refusal}");
     nodes.push(join(&dir, &nodes, "node-4", &[]));
     wait_for("replicas on the new node", || {
         let all = replicas(&nodes[0]);
@@ -108,6 +111,7 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
     load.wait_for_more(200);
     orders(&nodes, &["nodes", "drain", "1"]);
     count_at_the_first(2);
+    orders(&nodes, &["nodes", "drain", "1", "--wait"]);
     wait_for("an empty node", || {
         replicas(&nodes[1]).contains(&(1, 0)).then_some(())
     });
