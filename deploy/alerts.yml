@@ -129,6 +129,13 @@ groups:
         annotations:
           summary: A bug has failed a request, an index or a backup of a node.
           description: Report the lines of its log. Restart the node to end the fault.
+      - alert: KvorumRepairStuck
+        expr: max by (job) (kvorum_fault{fault="file_damaged"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A node has not finished the repair of a damaged file.
+          description: Do not stop the node until it has repaired the file. Check its disk.
       - alert: KvorumReplicaBehind
         expr: max by (job) (kvorum_fault{fault="replica_behind"}) == 1
         for: 2m
@@ -226,6 +233,13 @@ groups:
         annotations:
           summary: A replica differed from the majority.
           description: Check that node's memory and disk.
+      - alert: KvorumDamagedFiles
+        expr: increase(kvorum_damaged_files_total[1h]) > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: A node has found a damaged file, and repairs it.
+          description: Check that node's disk, which may be dying.
       - alert: KvorumUnknownOutcomes
         expr: >-
           sum by (job) (

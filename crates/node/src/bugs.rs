@@ -23,6 +23,12 @@ kvorum_base::bugs! {
     TORN_TAKEN_FOR_DAMAGE = "torn-taken-for-damage",
     /// Recovery mistakes a damaged synced batch for a torn one, and cuts off acknowledged writes.
     DAMAGE_TAKEN_FOR_TORN = "damage-taken-for-torn",
+    /// The check of a running node's log takes a zeroed batch for the end of its segment.
+    SCRUB_TRUSTS_END = "scrub-trusts-end",
+    /// A damaged log segment is freed before the head that restates its votes is durable.
+    RETIRED_BEFORE_HEAD = "retired-before-head",
+    /// Recovery starts over after damage, although an entry before that point is still needed.
+    HEAD_HIDES_ENTRY = "head-hides-entry",
     /// A restarted node assumes that log records found in the page cache are on the disk.
     RECOVERED_TAIL_NOT_SYNCED = "recovered-tail-not-synced",
     /// A deposed primary redirects a client whose write is still in its log.

@@ -82,6 +82,8 @@ pub struct Config {
     /// The state size from which snapshots are staggered and incremental; see
     /// [`crate::limits::LARGE_STATE_BYTES`].
     pub large_state_bytes: u64,
+    /// The pause between two checks of the node's files. The default is [`crate::limits::SCRUB_PAUSE_MS`].
+    pub scrub_pause_ticks: u64,
     /// For tests: write an incremental snapshot (a patch) whenever possible, even if it saves nothing.
     pub always_patches: bool,
     /// Bytes of entries in one message to a follower; one entry larger than this travels alone.

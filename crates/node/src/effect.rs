@@ -15,6 +15,7 @@ use crate::graph_files::GraphFiles;
 use crate::log::{BatchSeq, LogEffect, LogRead, SegmentId};
 use crate::long_step::LongStep;
 use crate::reload::Reload;
+use crate::scrub::Scrub;
 
 /// An I/O request from the deterministic core to the shell (the I/O layer), to be carried out in order.
 #[derive(Debug)]
@@ -89,6 +90,8 @@ pub enum Effect {
     /// Read a part of a segment on another thread, call [`LogRead::decode`], and answer with
     /// `Event::LogRead`.
     ReadLog(Box<LogRead>),
+    /// Read a piece of a file on another thread, call [`Scrub::check`], and answer with `Event::Scrubbed`.
+    Scrub(Box<Scrub>),
     /// Run this operation on vector graph files on another thread. Answer a load with `Event::GraphsLoaded`.
     GraphFiles(Box<GraphFiles>),
     /// Call [`LongStep::run`] on another thread, and answer with `Event::LongStepEnded`.

@@ -13,6 +13,7 @@ use crate::format::chunk::Loaded;
 use crate::graph_files::LoadedGraphs;
 use crate::log::{BatchSeq, LogRead, SegmentId};
 use crate::long_step::LongStep;
+use crate::scrub::Scrub;
 
 /// One input to a node. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
@@ -67,6 +68,8 @@ pub enum Event<'a> {
     },
     /// The result of an `Effect::ReadLog`.
     LogRead(Box<LogRead>),
+    /// The result of an `Effect::Scrub`.
+    Scrubbed(Box<Scrub>),
     /// The contents of the files of vector search graphs that an `Effect::GraphFiles` asked to load.
     GraphsLoaded(Box<LoadedGraphs>),
     /// The result of loading a shard's state: deferred at the start ([`crate::replay`]), or requested by

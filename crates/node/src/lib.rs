@@ -22,7 +22,7 @@
 //! | `env` | what replicas only read: settings, time, disk space, stalls |
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |
-//! | `graph_files`, `long_step`, `reload` | work for other threads |
+//! | `graph_files`, `long_step`, `reload`, `scrub` | work for other threads |
 //! | `config`, `upgrade` | start-up settings; the order to hold an upgrade |
 //! | `log`, `clock` | the write-ahead log as bytes; the time in it |
 //! | `format`, `status`, `limits`, `background`, `pace`, `bugs` | the foundation |
@@ -53,6 +53,7 @@ mod peers;
 mod reload;
 pub mod replay;
 mod replica;
+pub mod scrub;
 mod shared;
 pub mod start;
 pub mod status;

@@ -353,6 +353,15 @@ pub const FAREWELL_TICKS: u64 = 50;
 /// The chunk size of a snapshot in transfer, in bytes: small enough not to stall the event loop.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
+/// The pause between two passes over a node's files in search of damage, in milliseconds.
+pub const SCRUB_PAUSE_MS: u64 = 30_000;
+
+/// The speed of such a pass. The log's syncs share the disk with it.
+pub(crate) const SCRUB_BYTES_PER_SECOND: u64 = 2 << 20;
+
+/// The bytes that such a pass reads at once, unless a batch is longer. A multiple of every sector size.
+pub(crate) const SCRUB_PIECE_BYTES: u64 = 512 << 10;
+
 /// The chunk size of a snapshot file, and the least data that gets its own fsync. It is small because the
 /// log's fsyncs must wait while a chunk is being synced.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;

@@ -106,6 +106,7 @@ impl Node {
             } => store.snapshot_stored(group, number, result, effects),
             Event::ChunkStored { group, number } => store.chunk_stored(group, number),
             Event::LogRead(read) => store.log_read(*read),
+            Event::Scrubbed(scrub) => store.scrubbed(scrub),
             Event::GraphsLoaded(loaded) => store.indexes.graphs_loaded(*loaded),
             Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),
             Event::LongStepEnded(step) => match *step {

@@ -44,6 +44,7 @@ impl Node {
             None => Default::default(),
         };
         let found = recovered.as_ref().map(Recovered::last_batch);
+        let skipped = recovered.as_ref().and_then(|found| found.skipped.clone());
         let log = match recovered {
             Some(recovered) => Log::restart(config.log.clone(), recovered),
             None => Log::create(config.log.clone()),
@@ -51,6 +52,10 @@ impl Node {
         let mut env = Env::new(config);
         let mut shared = Shared::new(log, &mut env);
         shared.peers.witness = Witness::new(&env.config, found.unwrap_or_default(), seed);
+        if let Some(damage) = skipped {
+            let text = format!("the log is damaged ({damage}); the node needs nothing from there");
+            shared.out.note_damage(None, text);
+        }
         let mut hosted: Vec<Hosted<'_>> = groups
             .iter()
             .map(|(group, recovered)| Hosted::found(*group, recovered, &env.config))

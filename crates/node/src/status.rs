@@ -38,6 +38,10 @@ pub struct Status {
     /// At the shard manager's primary: the reason why the load balancer is not moving any load.
     pub verdict: Option<kvorum_manager::Verdict>,
     pub symptoms: Symptoms,
+    /// The last damage that this process has found in its files, and could repair or start without.
+    pub last_damage: Option<String>,
+    /// True while a damaged file is left, so that the node might not survive a restart.
+    pub is_repairing: bool,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,
     /// The node's memory limit (`maxmemory`) in bytes.
@@ -147,6 +151,8 @@ pub struct Counters {
     pub truncations: u64,
     /// The number of state-hash comparisons at which a replica disagreed with the others.
     pub divergences: u64,
+    /// Files in which the node has found damage that did not put it out of service.
+    pub damaged_files: u64,
     pub move_bytes: u64,
     /// The number of slot move transfers whose data, once received, did not match the source's.
     pub moves_broken: u64,

@@ -52,6 +52,7 @@ pub(crate) struct Outbox {
     /// The results of the shard manager's applied commands, each with its entry's index and term.
     pub(crate) manager_replies: Vec<(Index, Term, Reply)>,
     pub(crate) counters: Counters,
+    pub(crate) last_damage: Option<String>,
     pub(crate) batches: status::Batches,
 }
 
@@ -59,6 +60,13 @@ impl Outbox {
     /// Queues a log message for the operator, to be emitted at the end of this event-loop iteration.
     pub(crate) fn note(&mut self, level: Level, group: Option<GroupId>, text: String) {
         self.notes.push(Note { level, group, text });
+    }
+
+    /// Tells the operator of a damaged file, since its disk may be dying.
+    pub(crate) fn note_damage(&mut self, group: Option<GroupId>, text: String) {
+        self.counters.damaged_files += 1;
+        self.last_damage = Some(text.clone());
+        self.note(Level::Error, group, text);
     }
 
     /// Queues an effect, to be emitted at the end of this event-loop iteration.

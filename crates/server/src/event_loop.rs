@@ -366,6 +366,7 @@ impl Core {
                 Event::ChunkStored { group, number }
             }
             Mail::Disk(DiskReport::LogRead(read)) => Event::LogRead(read),
+            Mail::Disk(DiskReport::Scrubbed(scrub)) => Event::Scrubbed(scrub),
             Mail::Disk(DiskReport::GraphsLoaded(loaded)) => Event::GraphsLoaded(loaded),
             Mail::Disk(DiskReport::StateLoaded {
                 group,
@@ -503,6 +504,7 @@ impl Core {
             Effect::AbandonSnapshot { group, number } => self.disk.bulk.abandon(group, number),
             Effect::LoadState(reload) => self.need_thread("a state", self.disk.load_state(*reload)),
             Effect::ReadLog(read) => self.disk.read_log(read),
+            Effect::Scrub(scrub) => self.disk.scrub(scrub),
             Effect::GraphFiles(job) => self.disk.work_on_graphs(*job),
             Effect::RunLongStep(step) => {
                 let started = self.steps.run(step);

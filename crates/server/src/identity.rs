@@ -440,6 +440,14 @@ impl KeptManifest {
         self.change(|manifest| manifest.level = level)
     }
 
+    pub(crate) fn is_intact(file: &[u8]) -> bool {
+        Manifest::parse(file).is_ok()
+    }
+
+    pub(crate) fn rewrite(&mut self) -> io::Result<()> {
+        self.change(|_| ())
+    }
+
     /// Changes the manifest on disk first, and only then in memory, so that a failed call can be retried.
     fn change(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
         let mut changed = self.manifest.clone();

@@ -71,6 +71,8 @@ pub enum DiskReport {
     },
     /// A read of old log entries has finished or failed.
     LogRead(Box<kvorum_node::log::LogRead>),
+    /// A piece of a file has been checked for damage.
+    Scrubbed(Box<kvorum_node::scrub::Scrub>),
     /// The cache files of a search index have been read from the disk.
     GraphsLoaded(Box<kvorum_node::graph_files::LoadedGraphs>),
     /// A thread has finished loading a shard's state from the disk, or has failed to.

@@ -33,7 +33,7 @@ const OF_SPECULATIONS: &[Bug] = &[
 ];
 
 /// The injectable bugs that random runs miss and only hand-written scenarios trigger. They concern batched
-/// reads and writes, pops from empty keys, and the detection of rolled-back disks.
+/// reads and writes, pops from empty keys, damaged logs, and the detection of rolled-back disks.
 const STAGED: &[Bug] = &[
     bugs::LATE_READER_JOINS,
     bugs::SHARED_READ_PASSES_LOCK,
@@ -68,6 +68,9 @@ const STAGED: &[Bug] = &[
     bugs::POLL_LOSES_ID,
     bugs::POLLED_KEY_UNNOTED,
     bugs::READ_OVERTAKES_POLL,
+    bugs::SCRUB_TRUSTS_END,
+    bugs::RETIRED_BEFORE_HEAD,
+    bugs::HEAD_HIDES_ENTRY,
     bugs::EVIDENCE_IGNORED,
     bugs::REPORT_BEFORE_SYNC,
     bugs::EVIDENCE_NOT_KEPT,

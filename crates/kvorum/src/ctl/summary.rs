@@ -34,7 +34,8 @@ pub(super) fn print(survey: &Survey) {
     if let Some(line) = one_redis_line(survey.running()) {
         println!("  {line}");
     }
-    if let Some(line) = survey.layout.as_ref().and_then(survival_note) {
+    let survival = survey.layout.as_ref().and_then(survival_note);
+    for line in damage_notes(survey).chain(survival) {
         println!("  {line}");
     }
 }
@@ -69,6 +70,16 @@ fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = Str
             left.unwrap_or_default()
         )
     }))
+}
+
+/// Names the nodes that have found damaged files. It is no fault once they are repaired.
+fn damage_notes(survey: &Survey) -> impl Iterator<Item = String> {
+    survey.members.iter().filter_map(|(node, member)| {
+        let status = member.status.as_ref()?.status.as_ref()?;
+        let last = status.last_damage.as_ref()?;
+        let files = counted(status.counters.get("damaged_files").copied()?, "damaged files");
+        Some(format!("Note: check the disk of node {node}, which has found {files} since its start. The last: {last}."))
+    })
 }
 
 /// Names each zone or host whose loss the cluster would not survive. It is no fault: the operator may have

@@ -25,7 +25,7 @@
 //! | 32 | 4 | length | of the records, in bytes |
 //! | 36 | 4 | count | of the records |
 //! | 40 | - | records | as in `format::wal`, seeded with salt, use number, offset and position |
-//! | - | - | padding | 0, up to the end of the last sector |
+//! | - | - | padding | 0, up to the end of the last sector; recovery ignores it |
 //!
 //! # Torn or damaged
 //!
@@ -337,6 +337,10 @@ pub(crate) struct SegmentReader<'a> {
     /// If set, only these groups' records are decoded, and sector headers are not checked. This is for
     /// rereading a log that recovery has already read, or that this process has written.
     pub(crate) only: Option<Vec<GroupId>>,
+    /// True if the padding of a batch was not all zeros. That loses nothing, but shows a fault of the disk.
+    pub(crate) has_bad_padding: bool,
+    /// The length of the batch at which reading has stopped, if the bytes end within it; else 0.
+    pub(crate) cut_len: usize,
     stop: Option<Stop>,
 }
 
@@ -358,6 +362,8 @@ impl<'a> SegmentReader<'a> {
             },
             proofs: Proofs::default(),
             only: None,
+            has_bad_padding: false,
+            cut_len: 0,
             stop: None,
         }
     }
@@ -404,7 +410,10 @@ impl<'a> SegmentReader<'a> {
             .map_err(|malformed| (true, Some(malformed.to_string())))?;
         self.proofs.note(&header);
         let end = at + frame_len(header.length, header.sector);
-        let frame = bytes.get(at..end).ok_or((true, None))?;
+        let Some(frame) = bytes.get(at..end) else {
+            self.cut_len = end - at;
+            return Err((true, None));
+        };
         let content = Content {
             frame,
             sector: header.sector,
@@ -415,6 +424,8 @@ impl<'a> SegmentReader<'a> {
             self.check_stamps(at..end, header.sector)?;
         }
         let records = records.map_err(|malformed| (true, Some(malformed.to_string())))?;
+        let mut padding = content.parts(BATCH_HEADER_BYTES + header.length..content.len());
+        self.has_bad_padding |= padding.any(|part| part.iter().any(|byte| *byte != 0));
         Ok(Batch {
             header,
             offset: self.address.offset,
@@ -534,16 +545,6 @@ fn read_records(
             );
         }
         (at, count) = (at + len, count + 1);
-    }
-    if let Some(within) = content
-        .parts(end..content.len())
-        .flatten()
-        .position(|&byte| byte != 0)
-    {
-        return Err(Malformed {
-            what: "batch padding",
-            at: end + within,
-        });
     }
     if count != header.count {
         return Err(Malformed {

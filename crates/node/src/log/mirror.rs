@@ -289,6 +289,8 @@ pub(crate) struct Mirror {
     pub(crate) groups: BTreeMap<GroupId, GroupMirror>,
     /// The number of the last order from the shard manager that this node has executed or finally refused.
     pub(crate) orders: OrderNumber,
+    /// The offset at which the batches of each segment end, without those that a restart has superseded.
+    pub(super) ends: BTreeMap<SegmentId, u32>,
     /// True if checkpoints are not verified, so that the simulator's injected bugs can write wrong ones.
     lenient: bool,
     /// The size of the piece of the log that is read at once for a lagging follower; see
@@ -354,7 +356,8 @@ impl Mirror {
     }
 
     /// Records the offset at which the current batch ends, after all its records were applied.
-    pub(crate) fn end_batch(&mut self, end: u32) {
+    pub(crate) fn end_batch(&mut self, segment: SegmentId, end: u32) {
+        self.ends.insert(segment, end);
         for mirror in self.groups.values_mut() {
             mirror.index.end_batch(end);
         }

@@ -9,6 +9,7 @@
 //! - [`mirror`]: a summary of the records, group by group;
 //! - [`index`], [`read`]: where old entries lie, and reading them for followers;
 //! - [`recover`]: the reader at startup, which turns all segments into groups or reports damage;
+//! - [`retire`]: finding damage while the node runs, and leaving the damaged segments behind;
 //! - [`dump`]: a human-readable dump.
 //!
 //! Nothing here touches a file. The shell carries out `Effect::Append`, `Effect::PrepareSegment`,
@@ -16,7 +17,7 @@
 //!
 //! # Guarantees
 //!
-//! Synced data is read back exactly, or recovery reports *damage*: then any vote or acknowledgement of this
+//! The synced state is read back exactly, or recovery reports *damage*: then any vote or acknowledgement of this
 //! node may be lost, and it must not continue under its identity. Unsynced data is read back as a prefix: a
 //! batch whole or not at all, none after one that is missing. After a restart the node acknowledges nothing
 //! until it has rewritten the part of the log that is not provably on the disk: a killed process leaves that
@@ -42,6 +43,7 @@ mod mirror;
 mod read;
 mod record;
 mod recover;
+mod retire;
 mod seal;
 mod segments;
 
@@ -57,6 +59,7 @@ pub(crate) use index::EntryIndex;
 pub use read::LogRead;
 pub(crate) use recover::entries_in;
 pub use recover::{Cut, Damage, Recovered, RecoveredGroup, Recovery, fuzz};
+pub(crate) use retire::BatchChecker;
 pub use segments::{Blocker, Durable, Log, Room};
 
 /// The sequence number of a batch (one write and fsync) in a node's log, from 1. After a restart, the numbers

@@ -2,7 +2,7 @@
 //!
 //! The log plans a read by its [index](super::index). The shell reads the bytes and has them decoded on its
 //! own thread. The segment is not freed meanwhile. If the bytes are unreadable, the follower gets a snapshot.
-//! The group then stops retaining that segment, since the next start would report it as damage.
+//! The group then stops retaining that segment.
 
 use std::ops::Range;
 
@@ -136,12 +136,12 @@ impl Log {
             .unwrap_or_default()
     }
 
-    /// Returns the oldest segment that is retained for a follower or is being read.
+    /// Returns the oldest segment that is retained for a follower.
     pub(super) fn oldest_retained(&self) -> Option<SegmentId> {
         let retained = self.mirror.groups.values().filter_map(|mirror| {
             let run = mirror.index.run_after(mirror.retained_after?)?;
             Some(run.segment)
         });
-        retained.chain(self.being_read.iter().copied()).min()
+        retained.min()
     }
 }

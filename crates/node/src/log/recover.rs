@@ -34,6 +34,11 @@
 //! from there on do not hold them all, a needed segment was lost: damage. A gap above the last batch has no
 //! head after it, and no removal explains it, so it is damage.
 //!
+//! # Harmless damage
+//!
+//! If batches are missing before a segment's head, the log begins at that head too. Its checkpoints restate
+//! everything but entries, so the damage was harmless if the segments from there on hold all live entries.
+//!
 //! A segment that was made ready and never written holds no sector of its use. It does not count, and
 //! its number is used again.
 
@@ -45,7 +50,7 @@ use kvorum_base::{GroupId, Index, ReplicaId};
 use kvorum_manager::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
-use super::frame::{Batch, BatchLocation, Proofs, SegmentReader, Stop};
+use super::frame::{Batch, BatchHeader, BatchLocation, Proofs, SegmentReader, Stop};
 use super::mirror::Mirror;
 use super::{BatchSeq, LogOptions, SegmentId};
 use crate::bugs;
@@ -132,6 +137,8 @@ pub struct Recovered {
     /// The node's start count when it last wrote a segment; 0 if it never did.
     pub incarnation: u64,
     pub cut: Option<Cut>,
+    /// Damage that held nothing needed. Its segment is the last one that recovery has passed over.
+    pub skipped: Option<Damage>,
     pub(super) resume: Resume,
 }
 
@@ -162,6 +169,7 @@ impl Recovered {
             orders: OrderNumber::default(),
             incarnation: 0,
             cut: None,
+            skipped: None,
             resume: Resume {
                 mirror: Mirror::default(),
                 tail: Vec::new(),
@@ -225,7 +233,10 @@ impl Image {
         Ok(())
     }
 
-    fn into_groups(mut self) -> Result<BTreeMap<GroupId, RecoveredGroup>, String> {
+    fn into_groups(
+        mut self,
+        hides_loss: bool,
+    ) -> Result<BTreeMap<GroupId, RecoveredGroup>, String> {
         let mut groups = BTreeMap::new();
         for (group, mirror) in &self.mirror.groups {
             let state = mirror.checkpoint();
@@ -245,7 +256,7 @@ impl Image {
                 }
                 (next, term) = (next.next(), entry.term);
             }
-            if next != state.last.next() {
+            if next != state.last.next() && !hides_loss {
                 return Err(format!(
                     "group {group}: entries {next} to {} are missing",
                     state.last
@@ -293,6 +304,7 @@ pub struct Recovery {
     /// How many entries of `segments` to keep: those after this count were created but never written.
     written: usize,
     damage: Option<Damage>,
+    skipped: Option<Damage>,
 }
 
 impl Recovery {
@@ -317,6 +329,7 @@ impl Recovery {
             segments: Vec::new(),
             written: 0,
             damage: None,
+            skipped: None,
         }
     }
 
@@ -377,7 +390,7 @@ impl Recovery {
         }
     }
 
-    /// Discards all that was read below a gap in the segment numbers, and starts over.
+    /// Discards all that was read below a gap in the segments or their batches, and starts over.
     fn forget_below(&mut self, gap: SegmentId) {
         self.image = Image::default();
         self.image.mirror.configure(&self.options);
@@ -402,30 +415,37 @@ impl Recovery {
                 self.next = self.next.map(|next| BatchSeq(next.0 - 1));
             }
         }
-        match self.next {
-            None if self
-                .stops
-                .iter()
-                .any(|(segment, ..)| *segment == batch.header.previous.0) =>
-            {
-                return Err(self.chain_broken(BatchSeq(seq.0 - 1), seq));
+        if let Err(text) = self.check_chain(&batch.header) {
+            // A head that supersedes proven batches contradicts them, and misses none.
+            if batch.offset > 0 || seq <= self.proofs.synced || self.damage.is_some() {
+                return Err(text);
             }
-            None => self.begin(&mut batch),
-            Some(next) if next == seq => {
-                let last = self.last_location();
-                if batch.header.previous != last {
-                    return Err(format!(
-                        "batch {seq} follows one at {:?}, and the last one read is at {last:?}",
-                        batch.header.previous
-                    ));
-                }
-            }
-            Some(next) => return Err(self.chain_broken(next, seq)),
+            self.forget_below(segment);
+            let segment = Some(SegmentId(segment.0 - 1));
+            self.skipped = Some(Damage { segment, text });
+        }
+        if self.next.is_none() {
+            self.begin(&mut batch);
         }
         self.stops.clear();
         self.next = Some(BatchSeq(seq.0 + 1));
         self.held.push_back((segment, batch));
         Ok(())
+    }
+
+    /// Checks that no batch is missing between the last one read and this one.
+    fn check_chain(&self, header: &BatchHeader) -> Result<(), String> {
+        let (seq, previous, last) = (header.seq, header.previous, self.last_location());
+        match self.next {
+            None if (self.stops.iter()).any(|(segment, ..)| *segment == previous.0) => {
+                Err(self.chain_broken(BatchSeq(seq.0 - 1), seq))
+            }
+            Some(next) if next != seq => Err(self.chain_broken(next, seq)),
+            Some(_) if previous != last => Err(format!(
+                "batch {seq} follows one at {previous:?}, and the last one read is at {last:?}"
+            )),
+            _ => Ok(()),
+        }
     }
 
     fn last_location(&self) -> BatchLocation {
@@ -445,8 +465,8 @@ impl Recovery {
         text
     }
 
-    /// Initializes the groups' states from the checkpoints in the oldest batch on disk. That batch must have
-    /// been durable, or the segments before it would not have been freed.
+    /// Initializes the groups' states from the checkpoints in the first batch that counts. The batches before
+    /// it were durable when it was written.
     fn begin(&mut self, batch: &mut Batch) {
         self.proven = batch.header.previous;
         batch.records.retain(|placed| {
@@ -489,7 +509,7 @@ impl Recovery {
             }
             self.image.apply((segment, batch.offset), placed)?;
         }
-        self.image.mirror.end_batch(end);
+        self.image.mirror.end_batch(segment, end);
         Ok(())
     }
 
@@ -528,13 +548,23 @@ impl Recovery {
         let first = self.segments.first().copied().unwrap_or(SegmentId(1));
         self.segments.truncate(self.written);
         let next_segment = self.segments.last().map_or(first, |last| last.next());
+        let orders = self.image.mirror.orders;
+        let hides = self.skipped.is_some() && self.options.planted.has(bugs::HEAD_HIDES_ENTRY);
+        let groups = self
+            .image
+            .into_groups(hides)
+            .map_err(|text| match &self.skipped {
+                Some(skipped) => anywhere(format!("{}; {text}", skipped.text)),
+                None => anywhere(text),
+            })?;
         Ok(Recovered {
-            orders: self.image.mirror.orders,
+            orders,
             cut: cut.map(|(segment, _, stop)| Cut {
                 segment: *segment,
                 offset: stop.offset,
             }),
-            groups: self.image.into_groups().map_err(anywhere)?,
+            groups,
+            skipped: self.skipped,
             incarnation: self.incarnation,
             resume: Resume {
                 mirror,

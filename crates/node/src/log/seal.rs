@@ -26,10 +26,15 @@ impl Log {
         if self.closed {
             return;
         }
-        let waiting = !self.pending.is_empty() || self.current.is_none();
+        let waiting = !self.pending.is_empty() || self.current.is_none() || self.leaves_segment();
         let free = self.outstanding.is_none();
         if let Some((current, room)) = (free && waiting).then(|| self.choose_position()).flatten() {
             self.write(current, room, effects);
+            if self.options.planted.has(bugs::RETIRED_BEFORE_HEAD) && self.is_retiring() {
+                let outstanding = self.outstanding.take();
+                self.free(effects);
+                self.outstanding = outstanding;
+            }
         }
         if self.ahead == Ahead::Wanted {
             self.ahead = Ahead::Requested;
@@ -42,7 +47,7 @@ impl Log {
         let first = self.pending.front().map_or(0, |pending| pending.len);
         let room = first.max(self.options.batch_bytes_max as usize);
         let wanted = self.pending_bytes.min(room);
-        if let Some(current) = self.current {
+        if let Some(current) = self.current.filter(|_| !self.leaves_segment()) {
             let rest = (self.options.segment_bytes - current.at) as usize;
             let fits = frame::records_that_fit(rest, self.options.sector_bytes as usize);
             // If the next segment is not ready, write the records that fit in the current one.
@@ -89,7 +94,7 @@ impl Log {
             "batch {seq} ends at byte {end} of a segment of {}",
             self.options.segment_bytes
         );
-        self.mirror.end_batch(end as u32);
+        self.mirror.end_batch(current.segment, end as u32);
         self.current = Some(Current {
             at: end as u32,
             ..current

@@ -162,6 +162,8 @@ pub struct Log {
     is_tight: bool,
     /// The segment of each disk read in progress for a follower. These segments must not be freed.
     pub(super) being_read: Vec<SegmentId>,
+    /// The newest segment in which damage was found, or 0.
+    pub(super) retired: SegmentId,
     pub(super) scratch: Vec<u8>,
 }
 
@@ -212,6 +214,7 @@ impl Log {
             refused: false,
             is_tight: false,
             being_read: Vec::new(),
+            retired: (recovered.skipped.and_then(|damage| damage.segment)).unwrap_or_default(),
             scratch: Vec::new(),
             options,
         };
@@ -269,10 +272,14 @@ impl Log {
         while self.segments.len() > 1 {
             let oldest = self.segments[0];
             let is_kept = |kept: Option<SegmentId>| kept.is_some_and(|kept| kept <= oldest);
-            if is_kept(needed) || is_kept(self.oldest_retained()) {
+            if is_kept(needed)
+                || is_kept(self.being_read.iter().copied().min())
+                || oldest > self.retired && is_kept(self.oldest_retained())
+            {
                 return;
             }
             self.segments.pop_front();
+            self.mirror.ends.remove(&oldest);
             for mirror in self.mirror.groups.values_mut() {
                 mirror.index.free(oldest);
             }
@@ -371,15 +378,16 @@ impl Log {
             && live.sum::<u64>() < u64::from(self.options.segment_bytes) / 4
     }
 
-    /// Returns the groups whose entries pin the oldest segment, if the log is above its target size or has
-    /// leftovers, or the disk is full. Each should copy its entries forward ([`Self::carry`]) or take a
-    /// snapshot. Groups that have already queued either are left out. Size does not count while a new segment
-    /// is being created, since it is not known yet whether a copy will fit.
+    /// Returns the groups whose entries pin the oldest segment, if that is retired, the log is above its
+    /// target size or has leftovers, or the disk is full. Each should copy its entries forward
+    /// ([`Self::carry`]) or take a snapshot. Groups that have already queued either are left out. Size does
+    /// not count while a new segment is being created, since it is not known yet whether a copy will fit.
     #[must_use]
     pub fn blockers(&self) -> Vec<Blocker> {
         let above = (self.is_tight || self.bytes() > self.options.target_bytes)
             && self.ahead == Ahead::Ready
-            || self.has_leftovers();
+            || self.has_leftovers()
+            || self.started && self.is_retiring();
         let oldest = match self.segments.front() {
             Some(oldest) if (above || self.refused) && self.segments.len() > 1 => *oldest,
             _ => return Vec::new(),

@@ -173,7 +173,7 @@ impl Replica {
         };
         let number = file.map_or(0, |file| file.number);
         let text = format!("snapshot {number} cannot be read ({reason}); {way_on}");
-        shared.out.note(Level::Error, Some(self.id), text);
+        shared.out.note_damage(Some(self.id), text);
         false
     }
 }

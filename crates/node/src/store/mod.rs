@@ -9,6 +9,7 @@
 //! | [`memory`] | the memory usage of this node and its neighbours, and who evicts for whom |
 //! | [`indexes`] | the share of search indexes in a turn, and their cache files |
 //! | [`disk_watch`] | whether the disk hangs or stays full |
+//! | [`scrubber`] | the search for damage in the files |
 //! | [`hold`] | whether this node holds an upgrade |
 //! | [`backend::wait_command`] | pending `WAIT` commands |
 //!
@@ -27,6 +28,7 @@ mod messages;
 pub(crate) mod orders;
 mod ranges;
 mod replicas;
+mod scrubber;
 mod status;
 mod storage;
 mod suspension;
@@ -62,6 +64,7 @@ use orders::hosting::Hosting;
 use orders::recovery::recover_manager;
 use ranges::tick_ranges;
 use replicas::Replicas;
+use scrubber::Scrubber;
 
 /// The time and result of the last snapshot, for `INFO` and `LASTSAVE`.
 #[derive(Default, Debug)]
@@ -82,6 +85,7 @@ pub(crate) struct Store {
     pub(crate) memory: Memory,
     pub(crate) indexes: Indexes,
     disk_watch: DiskWatch,
+    scrubber: Scrubber,
     hold: UpgradeHold,
     pub(crate) waits: Waits,
     pub(crate) maps: EncodedMaps,
@@ -109,6 +113,7 @@ impl Store {
     ) -> Self {
         Self {
             command_bytes_max: command_bytes_max(&env.config),
+            scrubber: Scrubber::new(&env.config),
             env,
             shared,
             groups: Replicas::new(groups),
@@ -247,6 +252,7 @@ impl Store {
             }
             tick_ranges(groups, env, &shared.log, &mut shared.peers);
             self.manager.tick(&self.hosting, groups, env, shared);
+            effects.extend(self.scrubber.tick(groups, env, &shared.log));
             shared.peers.greet(&env.config, env.now_tick);
         }
     }

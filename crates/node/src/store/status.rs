@@ -50,6 +50,13 @@ impl Store {
             waits_for_room: self.manager.planner.wait_for_room(),
             verdict: self.manager.planner.verdict(),
             symptoms: self.env.symptoms(),
+            last_damage: self.shared.out.last_damage.clone(),
+            is_repairing: log.is_retiring()
+                || self.scrubber.has_damaged_manifest
+                || self
+                    .groups
+                    .iter()
+                    .any(|group| group.snapshots.has_damaged_file()),
             log_bytes: log.bytes(),
             unsynced_bytes: log.pending_bytes() as u64,
             sync_outstanding_ticks: self.disk_watch.waiting_ticks(self.env.now_tick),

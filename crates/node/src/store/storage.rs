@@ -8,6 +8,7 @@ use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::Loaded;
 use crate::log::{BatchSeq, Durable, LogRead};
 use crate::replica::consensus::retention::Allowance;
+use crate::scrub::Scrub;
 
 impl Store {
     /// Emits the effects that send the queued peer messages and write the queued log records.
@@ -119,6 +120,10 @@ impl Store {
                 group.raft.entries_refused(read.to);
             }
         }
+    }
+
+    pub(crate) fn scrubbed(&mut self, scrub: Box<Scrub>) {
+        (self.scrubber).scrubbed(scrub, &mut self.groups, &self.env, &mut self.shared);
     }
 
     pub(crate) fn chunk_stored(&mut self, id: GroupId, number: u64) {

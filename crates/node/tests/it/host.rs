@@ -175,6 +175,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         log: LogOptions::small(SEGMENT_BYTES),
         snapshot_after_log_bytes: snapshot_after,
         large_state_bytes: snapshot_after / 8,
+        scrub_pause_ticks: u64::MAX,
         always_patches: false,
         holds_upgrade: false,
         builds_indexes: true,
@@ -485,6 +486,7 @@ impl Bench {
                 | Effect::GraphFiles(_)
                 | Effect::Peers(_)
                 | Effect::KeepEvidence(_)
+                | Effect::Scrub(_)
                 | Effect::RaiseLevel(_) => {}
             }
         }

@@ -19,6 +19,8 @@ use rustix::io::{Errno, pread, retry_on_intr};
 pub(super) const PAGE_BYTES: usize = 4096;
 /// The bytes read in one system call. The log's syncs may have to wait behind such a read.
 pub(super) const READ_BYTES: usize = 1 << 20;
+/// What stands for the bytes of a bad page. Zeros would pass for a part of the log that was never written.
+const UNREADABLE: u8 = 0xff;
 
 /// A page-aligned buffer, as direct I/O requires.
 #[derive(Default, Debug)]
@@ -97,7 +99,8 @@ pub(super) fn read_whole<'a>(path: &Path, buffer: &'a mut Aligned) -> io::Result
     read_range(path, 0..path.metadata()?.len(), buffer)
 }
 
-/// Reads a byte range of a file. The result is shorter if the file ends earlier.
+/// Reads a byte range of a file. The result is shorter if the file ends earlier. A page that the disk cannot
+/// read is filled with [`UNREADABLE`], which fails every check.
 pub(super) fn read_range<'a>(
     path: &Path,
     range: Range<u64>,
@@ -108,11 +111,35 @@ pub(super) fn read_range<'a>(
     let [start, end] =
         [range.start, range.end].map(|at| at.saturating_sub(reading.offset) as usize);
     let room = end.next_multiple_of(PAGE_BYTES);
-    let (pages, mut len) = (buffer.bytes(room), 0);
-    while let read @ 1.. = reading.read(&mut pages[len..room.min(len + READ_BYTES)])? {
-        len += read;
-    }
+    let pages = buffer.bytes(room);
+    let origin = reading.offset;
+    let len = fill(pages, |at, pages| {
+        reading.offset = origin + at as u64;
+        reading.read(pages)
+    })?;
     Ok(pages.get(start..end.min(len)).unwrap_or_default())
+}
+
+/// Fills `pages` by calls of `read`, which gets an offset in them. Returns the bytes up to the file's end.
+fn fill(
+    pages: &mut [u8],
+    mut read: impl FnMut(usize, &mut [u8]) -> io::Result<usize>,
+) -> io::Result<usize> {
+    let (mut len, mut step) = (0, READ_BYTES);
+    loop {
+        let end = pages.len().min(len + step);
+        match read(len, &mut pages[len..end]) {
+            Ok(0) => return Ok(len),
+            Ok(read) => len += read,
+            Err(error) if Errno::from_io_error(&error) != Some(Errno::IO) => return Err(error),
+            Err(_) if step > PAGE_BYTES => step = PAGE_BYTES,
+            Err(_) if len == end => return Ok(len),
+            Err(_) => {
+                pages[len..end].fill(UNREADABLE);
+                len = end;
+            }
+        }
+    }
 }
 
 /// Advises the kernel to drop the first `bytes` bytes of a file from the page cache.
@@ -165,5 +192,25 @@ mod tests {
                 assert!(read == bytes, "{len}, {is_direct}");
             }
         }
+    }
+
+    #[test]
+    fn only_the_page_that_the_disk_cannot_read_is_lost() {
+        let (mut pages, bad) = ([0; 4 * PAGE_BYTES], PAGE_BYTES..2 * PAGE_BYTES);
+        let mut read = |errno: Errno| {
+            fill(&mut pages, |at, pages| {
+                if at < bad.end && bad.start < at + pages.len() {
+                    return Err(errno.into());
+                }
+                pages.fill(1);
+                Ok(pages.len())
+            })
+        };
+        read(Errno::NOMEM).expect_err("no fault of the disk");
+        assert_eq!(read(Errno::IO).expect("read"), 4 * PAGE_BYTES);
+        assert_eq!(
+            pages[..],
+            [1, 0xff, 1, 1].map(|byte| [byte; PAGE_BYTES]).concat()
+        );
     }
 }

@@ -6,6 +6,7 @@
 //! - The **bulk thread** writes snapshot files, slowly ([`bulk`]).
 //! - A **receive thread** writes each snapshot file that arrives from a primary.
 //! - The **read thread** reads old entries for followers (`log_reader`).
+//! - The **scrub thread** rereads the files in search of damage (`scrubber`).
 //! - The **graphs thread** keeps the cache files of search indexes (`graphs`).
 //! - The **unlink thread** removes the names of old snapshot files.
 //! - The **removal thread** frees the blocks of removed files, slowly too (`removal`).
@@ -27,6 +28,7 @@ mod pace;
 mod pages;
 pub(crate) mod presence;
 mod removal;
+mod scrubber;
 pub mod segments;
 mod space;
 pub mod startup;
@@ -46,6 +48,7 @@ use kvorum_node::Discarded;
 use kvorum_node::graph_files::GraphFiles;
 use kvorum_node::log::LogRead;
 use kvorum_node::replay::Reload;
+use kvorum_node::scrub::Scrub;
 use kvorum_node::{BatchSeq, SegmentId};
 
 use crate::config::SyncMode;
@@ -87,6 +90,7 @@ pub struct Disk {
     pub(crate) evidence: evidence::Keeper,
     pub(crate) presence: Arc<presence::Presence>,
     reads: Sender<Box<LogRead>>,
+    scrubs: Sender<Box<Scrub>>,
     graphs: Sender<GraphFiles>,
     discards: Sender<Discarded>,
     files: Arc<SegmentFiles>,
@@ -148,7 +152,6 @@ impl Disk {
         let (discards, discarded) = channel();
         spawn("kvorum-drop", move || discarded.into_iter().for_each(drop))?;
         Ok(Self {
-            writer,
             policy: SyncPolicy::new(options.sync),
             appends,
             segments,
@@ -156,7 +159,14 @@ impl Disk {
             evidence: evidence::Keeper::start(above(snapshots))?,
             presence: presence::Presence::start(files.clone(), snapshots)?,
             reads,
+            scrubs: scrubber::start(
+                files.clone(),
+                snapshots,
+                writer.manifest.clone(),
+                mailbox.clone(),
+            )?,
             graphs: graphs::start(above(snapshots), mailbox.clone())?,
+            writer,
             discards,
             files,
             snapshot_dir: snapshots.to_owned(),
@@ -248,6 +258,11 @@ impl Disk {
     /// Asks a background thread to read old log entries from the disk. A `DiskReport` follows.
     pub fn read_log(&self, read: Box<LogRead>) {
         let _ = self.reads.send(read);
+    }
+
+    /// Asks a background thread to check a piece of a file. A `DiskReport` follows.
+    pub fn scrub(&self, scrub: Box<Scrub>) {
+        let _ = self.scrubs.send(scrub);
     }
 
     /// Reloads a shard's state on a new thread. A `DiskReport` follows.

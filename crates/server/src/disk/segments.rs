@@ -53,6 +53,8 @@ struct State {
     open: BTreeMap<SegmentId, Arc<File>>,
     /// The obsolete log segments whose files are kept, to be reused for new segments.
     free: Vec<SegmentId>,
+    /// The newest segment in which damage was found, or 0. No file up to it is reused.
+    condemned: SegmentId,
 }
 
 impl SegmentFiles {
@@ -70,6 +72,7 @@ impl SegmentFiles {
         let mut state = State {
             open: BTreeMap::new(),
             free: Vec::new(),
+            condemned: SegmentId::default(),
         };
         for entry in std::fs::read_dir(&dir)? {
             let entry = entry?;
@@ -192,6 +195,12 @@ impl SegmentFiles {
         made
     }
 
+    /// Keeps the files up to a damaged segment from being reused, since their blocks may be bad.
+    pub(super) fn condemn(&self, segment: SegmentId) {
+        let mut state = self.lock();
+        state.condemned = state.condemned.max(segment);
+    }
+
     /// Recycles or removes a segment's file. Waits if the disk is too full even for that.
     pub fn free(&self, segment: SegmentId) -> io::Result<()> {
         while let Err(error) = self.keep_or_remove(segment) {
@@ -213,7 +222,8 @@ impl SegmentFiles {
         // batch. That thread may keep this file open a moment longer, but never writes to it again.
         self.lock().open.remove(&segment);
         let path = self.path("wal", segment);
-        let is_wanted = self.lock().free.len() < FREE_FILES_MAX;
+        let is_sound = segment > self.lock().condemned;
+        let is_wanted = is_sound && self.lock().free.len() < FREE_FILES_MAX;
         if is_wanted && std::fs::metadata(&path)?.len() == self.segment_bytes {
             match std::fs::rename(&path, self.path("free", segment)) {
                 Err(error) if is_full(&error) => {}

@@ -90,6 +90,12 @@ pub fn start(
         Ok(recovered) => recovered,
         Err(damage) => return Ok(lost(settings, config, &damage)),
     };
+    if let Some(segment) = recovered
+        .as_ref()
+        .and_then(|found| found.skipped.as_ref()?.segment)
+    {
+        files.condemn(segment);
+    }
     let incarnation = recovered.as_ref().map_or(0, |found| found.incarnation) + 1;
     config.incarnation = incarnation;
     let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
@@ -340,6 +346,7 @@ fn node_config(
         log,
         snapshot_after_log_bytes: kvorum_node::limits::SNAPSHOT_AFTER_LOG_BYTES,
         large_state_bytes: kvorum_node::limits::LARGE_STATE_BYTES,
+        scrub_pause_ticks: u64::from(ticks(kvorum_node::limits::SCRUB_PAUSE_MS)),
         always_patches: false,
         buffer_bytes: crate::memory::buffer_bytes(settings.nodes_here),
         adds_shards: manifest.plan.grows,

@@ -68,6 +68,11 @@ const TOTALS: &[Figure<NodeStatus>] = &[
         |node| node.counted("divergences"),
     ),
     (
+        "kvorum_damaged_files_total",
+        "Files in which the node has found damage that it can repair.",
+        |node| node.counted("damaged_files"),
+    ),
+    (
         "kvorum_messages_published_total",
         "Messages that clients published (PUBLISH).",
         |node| node.counted("published"),

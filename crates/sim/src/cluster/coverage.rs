@@ -101,9 +101,13 @@ marks! {
     FallenLeaders = "leaders killed soon after their election",
     /// A node found a flipped bit in its log at startup, and stayed out of all Raft groups.
     LostNodes = "lost nodes",
+    /// A node started although its log was damaged, since it needed nothing from there.
+    SkippedDamage = "starts past damage",
+    /// A running node found a flipped bit.
+    ScrubbedDamage = "damage found while running",
     /// A bit of a snapshot flipped.
     FlippedSnapshots = "flipped snapshots",
-    /// A replica with a corrupt snapshot file got a new state from the leader.
+    /// A replica with a corrupt snapshot file has replaced it.
     Repairs = "states repaired",
     /// A request ended with an unknown outcome.
     Unknown = "unknown outcomes",

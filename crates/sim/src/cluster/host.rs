@@ -65,6 +65,7 @@ pub(super) enum Incoming {
     SnapshotStored(GroupId, u64, Result<u64, String>),
     ChunkStored(GroupId, u64),
     LogRead(Box<kvorum_node::log::LogRead>),
+    Scrubbed(Box<kvorum_node::scrub::Scrub>),
     StateLoaded(GroupId, Box<Result<Loaded, String>>),
     LongStepEnded(Box<kvorum_node::LongStep>),
     Tick,
@@ -105,8 +106,10 @@ struct State {
     /// True once the log was first synced. From then on, an empty log at startup means corruption.
     is_begun: bool,
     synced: VecDeque<SyncedFrame>,
-    /// True if a bit of the synced log was flipped, which the next startup must detect.
-    is_flipped: bool,
+    /// The segment in which a synced bit was flipped, until it is freed. A start must detect that.
+    flipped: Option<SegmentId>,
+    /// True if a bit of any file was ever flipped. Otherwise the node must find no damage.
+    was_flipped: bool,
     is_lost: bool,
     /// True if the data directory was erased, so that the old node can never start here again.
     is_wiped: bool,
@@ -172,7 +175,8 @@ impl Host {
                 lives: 0,
                 is_begun: false,
                 synced: VecDeque::new(),
-                is_flipped: false,
+                flipped: None,
+                was_flipped: false,
                 is_lost: false,
                 is_wiped: false,
                 hangs_until: Time(0),
@@ -222,10 +226,12 @@ impl Host {
         self.state.borrow().is_lost
     }
 
-    /// Returns whether the node has lost its log, or has a corrupt snapshot that is not repaired yet.
+    /// Returns whether the node has lost its log, or has a corrupt file that is not repaired yet.
     #[must_use]
     pub fn is_impaired(&self) -> bool {
-        self.is_lost() || self.awaits_repair.borrow().is_some()
+        self.is_lost()
+            || self.state.borrow().flipped.is_some()
+            || self.awaits_repair.borrow().is_some()
     }
 
     pub fn with_node<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
@@ -347,7 +353,7 @@ impl Host {
             Err(damage) => {
                 let text = damage.to_string();
                 cluster.trace(|| format!("node {}: damage: {text}", node_id(self.index)));
-                if !state.is_flipped {
+                if state.flipped.is_none() {
                     cluster.fail(
                         "intact-log",
                         format!(
@@ -357,7 +363,7 @@ impl Host {
                     );
                 }
                 if planted.has(bugs::DAMAGED_REPLICA_ACKS) {
-                    state.is_flipped = false;
+                    state.flipped = None;
                     state.synced.clear();
                     for segment in state.disk.segments().collect::<Vec<_>>() {
                         state.disk.remove(&FileName::Segment(segment));
@@ -371,15 +377,7 @@ impl Host {
                 return Node::start_lost(config, &text);
             }
         };
-        if state.is_flipped {
-            cluster.fail(
-                "damage-seen",
-                format!(
-                    "node {} comes up although a synced bit of its log was flipped",
-                    node_id(self.index)
-                ),
-            );
-        }
+        self.check_skipped(state, recovered.skipped.as_ref());
         if recovered.cut.is_some() {
             cluster.hit(Mark::TornTails);
         }

@@ -656,6 +656,10 @@ impl Options {
                 true => self.snapshot_after / 8,
                 false => LARGE_STATE_BYTES,
             },
+            scrub_pause_ticks: match self.has(Danger::FlipLog) || self.has(Danger::FlipSnapshot) {
+                true => 500,
+                false => kvorum_node::limits::SCRUB_PAUSE_MS,
+            } / self.tick_ms,
             holds_upgrade: false,
             builds_indexes: true,
             evidence: kvorum_node::format::evidence::Evidence::default(),

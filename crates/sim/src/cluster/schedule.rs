@@ -327,17 +327,17 @@ impl Strike {
         }
     }
 
-    /// Stops a process, flips a bit on its disk, and restarts it, unless that would cost a group its quorum.
+    /// Flips a bit on a disk, unless that could cost a group its quorum. Half of the time the node restarts.
     fn flip(&mut self, flip: impl Fn(&Host) -> bool) -> bool {
         let host = self.host();
         if !self.cluster.may_lose(host.index()) {
             return false;
         }
-        let end = match self.prng.chance(1, 2) {
-            true => End::Killed,
-            false => End::PowerCut,
-        };
-        host.end(end);
+        match self.prng.below(4) {
+            0 => host.end(End::Killed),
+            1 => host.end(End::PowerCut),
+            _ => {}
+        }
         let has_flipped = flip(&host);
         self.cluster.trace(|| {
             let node = node_id(host.index());

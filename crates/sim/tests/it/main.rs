@@ -10,6 +10,7 @@ mod crowds;
 mod distance;
 mod epochs;
 mod flights;
+mod healing;
 mod hold;
 mod indexes;
 mod lab_2a;

@@ -1,12 +1,15 @@
-//! A flipped bit on the disk of a node that is down.
+//! A flipped bit on the disk of a node.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+
+use kvorum_server::control::client::get;
 
 use crate::support::nodes::{
     Node, cluster, cluster_with, primary, primary_among, wait_for_one_state,
 };
-use crate::support::process::{TempDir, wait_for};
+use crate::support::process::{TempDir, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::support::retry::eventually_idempotent;
 
@@ -22,13 +25,20 @@ fn write(node: &Node, count: usize, bytes: usize) {
 
 /// Flips a bit in the middle of what is written of a file.
 fn flip_a_bit(path: &Path) {
-    let mut bytes = fs::read(path).expect("a file");
+    let bytes = fs::read(path).expect("a file");
     let used = bytes
         .iter()
         .rposition(|byte| *byte != 0)
         .expect("something");
-    bytes[used / 2] ^= 0x10;
-    fs::write(path, bytes).expect("written");
+    // Zeros may be the log's padding, which nobody needs.
+    let at = used / 2
+        + bytes[used / 2..]
+            .iter()
+            .position(|byte| *byte != 0)
+            .expect("the last");
+    let file = fs::File::options().write(true).open(path).expect("a file");
+    file.write_all_at(&[bytes[at] ^ 0x10], at as u64)
+        .expect("written");
 }
 
 /// Finished files only: a kill can leave a `.tmp` file, which the next start removes unread.
@@ -196,5 +206,72 @@ fn a_repaired_replica_can_lead() {
             nodes[node].restart();
         }
         wait_for_one_state(&nodes);
+    }
+}
+
+/// Each node has a flipped bit in its log, in its manifest and in its snapshot, and then all are killed.
+#[test]
+#[ignore = "takes long"]
+fn running_nodes_repair_their_files_and_say_so() {
+    let dir = TempDir::new();
+    let small = [("KVORUM_TEST_SEGMENT_BYTES", "4194304")];
+    let mut nodes = cluster_with(&dir, 3, |_| Vec::new(), &small);
+    // Values that are longer than a piece of the check, and short ones.
+    write(&nodes[primary(&nodes)], 40, 700_000);
+    write(&nodes[primary(&nodes)], 30, 100);
+    wait_for_one_state(&nodes);
+    let counted = |node: &Node| {
+        node.status()?
+            .status?
+            .counters
+            .get("damaged_files")
+            .copied()
+    };
+    let flip_all = |folder: &str, prefix: &str, count: u64| {
+        for node in &nodes {
+            let find = || files_in(&node.dir.join(folder), prefix).into_iter().next();
+            flip_a_bit(&wait_for(prefix, find));
+        }
+        let began = std::time::Instant::now();
+        while !nodes.iter().all(|node| counted(node) == Some(count)) {
+            assert!(began.elapsed().as_secs() < 180, "{prefix} stays unnoticed");
+            std::thread::sleep(std::time::Duration::from_millis(200));
+        }
+        for node in &nodes {
+            wait_for("the repair", || {
+                node.status()?.status.filter(|status| !status.repairing)
+            });
+        }
+    };
+    for node in &nodes {
+        wait_for("the last snapshot", || {
+            let files = files_in(&node.dir.join("snapshots"), "group-1-snapshot-");
+            (files.len() == 1).then_some(())
+        });
+    }
+    flip_all("snapshots", "group-1-snapshot-", 1);
+    flip_all("lane-0", "wal-", 2);
+    flip_all("", "MANIFEST", 3);
+    let cluster = format!("--cluster={}", nodes[0].http());
+    let status = succeeds(&["ctl", &cluster, "status", "--check"]);
+    assert!(
+        status.contains("check the disk of node 2, which has found 3 damaged files"),
+        "{status}"
+    );
+    wait_for("the timeline", || {
+        let timeline: serde_json::Value = get(&nodes[0].http(), "/api/v1/timeline").ok()?;
+        timeline.to_string().find("Node 3: log segment")
+    });
+
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter_mut().for_each(Node::restart);
+    wait_for_one_state(&nodes);
+    assert!(nodes.iter().all(|node| counted(node) == Some(0)));
+    let port = nodes[primary(&nodes)].port;
+    for (key, len) in [("key-29", 100), ("key-39", 700_000)] {
+        assert_eq!(
+            eventually_idempotent(port, &["STRLEN", key]),
+            Reply::Integer(len)
+        );
     }
 }

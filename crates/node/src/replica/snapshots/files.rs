@@ -60,6 +60,8 @@ pub(super) struct Files {
     pub(super) index: Index,
     pub(super) bytes: u64,
     base: Option<Base>,
+    /// The last file that was found damaged. It may be gone.
+    pub(super) damaged: Option<u64>,
 }
 
 impl Files {
@@ -115,6 +117,16 @@ impl Files {
     pub(super) fn found(&mut self, number: u64, base: Option<u64>) {
         self.numbers = Vec::from_iter(base.map(|base| (base, None)));
         self.numbers.push((number, base));
+    }
+
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
+        self.numbers.iter().map(|(number, _)| *number)
+    }
+
+    /// Returns true if the newest file or its base is damaged.
+    pub(super) fn needs_rewrite(&self) -> bool {
+        let newest = self.numbers.last().zip(self.damaged);
+        newest.is_some_and(|((number, base), damaged)| *number == damaged || *base == Some(damaged))
     }
 
     pub(super) fn forget_base(&mut self) {

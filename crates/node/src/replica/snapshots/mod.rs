@@ -107,6 +107,20 @@ impl Snapshots {
         self.owed_index > self.files.index
     }
 
+    /// Yields the numbers of the files, unless one is damaged: then all are about to be replaced.
+    pub(crate) fn sound_files(&self) -> impl Iterator<Item = u64> {
+        self.files.numbers().filter(|_| !self.has_damaged_file())
+    }
+
+    pub(crate) fn has_damaged_file(&self) -> bool {
+        (self.files.numbers()).any(|number| Some(number) == self.files.damaged)
+    }
+
+    /// Has a full file written in place of a damaged one.
+    pub(crate) fn note_damaged(&mut self, number: u64) {
+        self.files.damaged = Some(number);
+    }
+
     pub(crate) fn drop_file(&self, number: u64) -> Effect {
         let group = self.group;
         Effect::DropSnapshot { group, number }
@@ -163,9 +177,14 @@ impl Snapshots {
             return false;
         }
         self.maybe_free_deleted(executor, env);
+        let needs_rewrite = self.files.needs_rewrite();
+        if needs_rewrite {
+            self.files.forget_base();
+            self.want_now();
+        }
         let has_news = executor
             .summary()
-            .is_some_and(|state| state.applied() > self.stored_index());
+            .is_some_and(|state| needs_rewrite || state.applied() > self.stored_index());
         has_news
             && env.now_tick >= self.retry_tick
             && self.is_due(raft, executor, env, log, background, schedule)

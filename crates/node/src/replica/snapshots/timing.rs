@@ -102,7 +102,10 @@ impl Snapshots {
         env: &Env,
         log: &Log,
     ) {
-        if env.disk_space.is_tight() || self.is_small(executor, env) {
+        if env.disk_space.is_tight()
+            || self.is_small(executor, env)
+            || log.is_retiring() && !self.is_storing()
+        {
             self.want_now();
         } else if !self.is_storing() {
             self.timing.crowding =

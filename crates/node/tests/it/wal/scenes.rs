@@ -628,6 +628,46 @@ fn no_content_looks_like_a_missing_sector() {
 }
 
 #[test]
+fn a_flipped_bit_in_the_padding_is_harmless() {
+    let mut fixture = Fixture::new();
+    fixture.vote(IDLE, 5, 2);
+    fixture.files[0].1[2 * SECTOR - 1] ^= 1;
+    assert_eq!(fixture.group(IDLE).hard_state.vote, Some(ReplicaId(2)));
+}
+
+#[test]
+fn a_start_passes_over_damage_only_if_no_entry_there_is_needed() {
+    let mut fixture = Fixture::new();
+    fixture.vote(IDLE, 5, 2);
+    fixture.append(IDLE, 1, 1..=3);
+    fixture.fill_segments(2);
+    fixture.files[0].1[SECTOR + 60] ^= 1;
+    let damage = fixture.read().expect_err("the entries are lost");
+    assert!(
+        damage.text.contains("entries 1 to 3 are missing"),
+        "{damage}"
+    );
+
+    // The process ends before it has freed the damaged segment.
+    let old = fixture.files.clone();
+    assert!(fixture.log.carry(IDLE, entries(1, 1..=3, 10)));
+    fixture.turn();
+    let first = fixture.files[0].0;
+    (fixture.files).splice(..0, old.into_iter().filter(|(id, _)| *id < first));
+    assert!(fixture.read().expect("harmless").skipped.is_some());
+    fixture.restart();
+    assert!(fixture.log.is_retiring());
+    fixture.turn();
+    assert!(!fixture.log.is_retiring());
+    assert_eq!(fixture.read().expect("no damage").skipped, None);
+    let group = fixture.group(IDLE);
+    assert_eq!(
+        (indexes(&group), group.hard_state.vote),
+        (vec![1, 2, 3], Some(ReplicaId(2)))
+    );
+}
+
+#[test]
 fn a_damaged_length_is_damage() {
     let mut fixture = Fixture::new();
     fixture.append(IDLE, 1, 1..=2);

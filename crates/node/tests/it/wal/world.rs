@@ -108,6 +108,11 @@ impl World {
             6..12 => self.append(),
             12 => self.commit(),
             13 => self.clean(),
+            14 if self.prng.chance(1, 8) => {
+                let segments = Vec::from_iter(self.log.sound_segments());
+                self.log
+                    .retire(self.prng.pick(&segments).copied().unwrap_or_default());
+            }
             14 => self.full = self.prng.chance(1, 8),
             15..17 => self.prepared(),
             17..20 => self.synced(),
@@ -419,6 +424,7 @@ impl World {
         let files = self.disk.list();
         let recovered = recover(&self.options, false, &files)
             .unwrap_or_else(|damage| panic!("nothing is damaged: {damage}"));
+        assert_eq!(recovered.skipped, None);
         self.model.recovered(&recovered);
         for (id, group) in &recovered.groups {
             let committed = self.committed[id].max(group.snapshot.index);

@@ -19,6 +19,10 @@ impl Facts<'_> {
             return vec!["No node knows the shard manager's state.".to_owned()];
         }
         let before = earlier.needed_groups();
+        let repairs = |node: &&u64| self.status(**node).is_some_and(|status| status.repairing);
+        let repairing = nodes.iter().filter(repairs).map(|node| {
+            format!("Node {node} is repairing a damaged file, and might not start again.")
+        });
         let obstacles = self
             .needed_groups()
             .into_iter()
@@ -57,7 +61,7 @@ impl Facts<'_> {
                     )
                 })
             });
-        obstacles.collect()
+        repairing.chain(obstacles).collect()
     }
 
     /// Checks that the node's replica works and has reached `commit`. Errors are phrases like "is paused".
@@ -72,6 +76,7 @@ impl Facts<'_> {
         let flaws = [
             (status.lost.is_some(), "is damaged"),
             (status.missing_file.is_some(), "has lost files"),
+            (status.repairing, "is repairing a damaged file"),
             (status.stopping, "is stopping"),
             (status.disk_full, "is out of disk space"),
             (self.running_twice.contains(&node), "runs twice"),

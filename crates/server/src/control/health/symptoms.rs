@@ -3,11 +3,15 @@
 use super::{Facts, Fault, Kind, group_name, named};
 
 impl Facts<'_> {
-    pub(super) fn symptoms(&self) -> [Option<Fault>; 6] {
+    pub(super) fn symptoms(&self) -> [Option<Fault>; 7] {
         [
             self.of_nodes(Kind::FilesMissing, "MISSING FILES", |node| {
                 let path = self.status(node)?.missing_file.as_ref()?;
                 Some(format!("{path} was deleted, replaced or cut"))
+            }),
+            self.of_nodes(Kind::FileDamaged, "REPAIRING A FILE", |node| {
+                let status = self.status(node).filter(|status| status.repairing)?;
+                status.last_damage.clone()
             }),
             self.of_nodes(Kind::ReplicaPaused, "PAUSED AT A COMMAND", |node| {
                 let mut replicas = self.status(node)?.replicas();

@@ -1,5 +1,5 @@
-//! The history of starts, failures of nodes, elections, moves, balancing steps and backups: the JSON of
-//! `/api/v1/timeline`.
+//! The history of starts, failures of nodes, damaged files, elections, moves, balancing steps and backups:
+//! the JSON of `/api/v1/timeline`.
 //!
 //! Each node records in memory the changes between its successive statuses. The queried node merges the
 //! records of all, so an event stays known as long as one node that saw it keeps running.
@@ -35,6 +35,7 @@ const AGE: Duration = Duration::from_secs(1);
 enum Kind {
     Start,
     Down,
+    Damage,
     Election,
     Move,
     Balance,
@@ -63,6 +64,8 @@ pub(crate) struct Notes {
     terms: BTreeMap<u64, u64>,
     #[serde(skip)]
     backups: Record,
+    #[serde(skip)]
+    damaged_files: u64,
 }
 
 /// The last merged timeline, and when it was made.
@@ -108,6 +111,16 @@ impl Notes {
                 now_ms.saturating_sub(status.uptime_ms),
                 Kind::Start,
                 format!("Node {} started.", status.node),
+            );
+        }
+        let damaged_files = status.counters.get("damaged_files").copied().unwrap_or(0);
+        if std::mem::replace(&mut self.damaged_files, damaged_files) < damaged_files
+            && let Some(damage) = &status.last_damage
+        {
+            self.note(
+                now_ms,
+                Kind::Damage,
+                format!("Node {}: {damage}.", status.node),
             );
         }
         let mut terms = BTreeMap::new();

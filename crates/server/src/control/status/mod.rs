@@ -83,6 +83,12 @@ pub struct NodeStatus {
     /// A file of the data directory that was deleted, replaced or truncated while the node runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_file: Option<String>,
+    /// The last damage that this process has found in its files, and could repair or start without.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_damage: Option<String>,
+    /// True while a damaged file is left, so that the node might not survive a restart.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repairing: bool,
     pub connections: u64,
     /// The routers that are connected to this node: each one's HTTP address, and its number of connections.
     pub routers: Vec<(String, u64)>,
@@ -215,6 +221,8 @@ impl From<&Status> for NodeStatus {
                 .iter()
                 .map(|node| node.get())
                 .collect(),
+            last_damage: status.last_damage.clone(),
+            repairing: status.is_repairing,
             contained_panic: crate::process::FIRST_CONTAINED_PANIC.get().cloned(),
             connections: status.front.clients,
             routers: status.front.routers.clone(),
@@ -297,6 +305,7 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("moves_broken", counters.moves_broken),
         ("truncations", counters.truncations),
         ("divergences", counters.divergences),
+        ("damaged_files", counters.damaged_files),
         ("published", counters.published),
         ("deaf", counters.deaf),
     ]

@@ -1,13 +1,18 @@
-//! Damage to a stopped node's data directory, which the node must detect: bits flip, the log is truncated, or
-//! an old copy is restored.
+//! Damage to a node's data directory, which the node must detect: bits flip, the log is truncated, or an old
+//! copy is restored.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use kvorum_node::format::evidence::Evidence;
+use kvorum_node::log::Damage;
+use kvorum_node::scrub::{File, Scrub};
 
-use super::{Host, State};
+use super::{Host, Incoming, State};
+use crate::cluster::coverage::Mark;
 use crate::cluster::options::node_id;
 use crate::disk::{Disk, FileName, SECTOR};
+use crate::world::ms;
 
 /// The sizes of the log's sector header and batch header, used to aim bit flips at checksummed bytes.
 const STAMP_BYTES: usize = 8;
@@ -86,7 +91,7 @@ impl Host {
         state.is_suspended = reason.is_some();
         let cluster = self.cluster();
         let is_cause =
-            |host: &std::rc::Rc<Self>| host.index != self.index && host.state.borrow().is_put_back;
+            |host: &Rc<Self>| host.index != self.index && host.state.borrow().is_put_back;
         if let Some(reason) =
             reason.filter(|_| !state.is_put_back && !cluster.hosts().iter().any(is_cause))
         {
@@ -98,11 +103,58 @@ impl Host {
         }
     }
 
-    /// Flips a bit of the synced log, in a byte that is covered by a checksum. The process must not
-    /// run. False if there is nothing to flip.
+    /// Fails the run unless a node that starts has passed over exactly the damage that was done to it.
+    pub(super) fn check_skipped(&self, state: &State, skipped: Option<&Damage>) {
+        let (cluster, node) = (self.cluster(), node_id(self.index));
+        match skipped {
+            Some(_) if state.was_flipped => cluster.hit(Mark::SkippedDamage),
+            Some(damage) => cluster.fail("intact-log", format!("node {node} skips {damage}")),
+            None if state.flipped.is_some() => {
+                let text = format!("node {node} has missed a flipped bit of its synced log");
+                cluster.fail("damage-seen", text);
+            }
+            None => {}
+        }
+    }
+
+    /// Rereads a piece of a file for the node, after a moment.
+    pub(super) fn scrub(self: &Rc<Self>, life: u64, mut scrub: Box<Scrub>) {
+        let host = Rc::clone(self);
+        self.cluster().world.after(ms(1), move || {
+            let ((file, range), state) = (scrub.position(), host.state.borrow());
+            let name = match file {
+                File::Manifest => None,
+                File::Segment(segment) => Some(FileName::Segment(segment.0)),
+                File::Snapshot(group, number) => Some(FileName::Snapshot {
+                    group: group.get(),
+                    number,
+                }),
+            };
+            let is_alive = state
+                .process
+                .as_ref()
+                .is_some_and(|process| process.life == life);
+            if let Some(bytes) = name
+                .and_then(|name| state.disk.read(&name))
+                .filter(|_| is_alive)
+            {
+                let [start, end] = [range.start, range.end].map(|at| bytes.len().min(at as usize));
+                scrub.check(&bytes[start..end]);
+            }
+            match (scrub.has_failed(), state.was_flipped) {
+                (true, true) => host.cluster().hit(Mark::ScrubbedDamage),
+                (true, false) => host.cluster().fail("intact-log", format!("{scrub:?}")),
+                (false, _) => {}
+            }
+            drop(state);
+            host.deliver(life, Incoming::Scrubbed(scrub));
+        });
+    }
+
+    /// Flips a bit of the synced log, in a byte that is covered by a checksum. False if there is nothing to
+    /// flip.
     pub fn flip_log(&self) -> bool {
         let mut state = self.state.borrow_mut();
-        assert!(state.process.is_none(), "flips are seen at a start");
         let State {
             disk, prng, synced, ..
         } = &mut *state;
@@ -127,20 +179,21 @@ impl Host {
         let at = frame.offset + content / room * SECTOR + STAMP_BYTES + content % room;
         let wanted = name.clone();
         let flipped = disk.flip_bit(|name, _| (*name == wanted).then_some(at..at + 1));
-        state.is_flipped = flipped.is_some();
+        state.flipped = flipped.as_ref().map(|_| frame.segment);
+        state.was_flipped |= flipped.is_some();
         flipped.is_some()
     }
 
-    /// Flips a bit of the newest snapshot file. The process must not run. False if there is none.
+    /// Flips a bit of the newest snapshot file. False if there is none.
     pub fn flip_snapshot(&self) -> bool {
         let mut state = self.state.borrow_mut();
-        assert!(state.process.is_none(), "flips are seen at a start");
         let is_snapshot = |name: &&FileName| matches!(name, FileName::Snapshot { .. });
         let newest = state.disk.names().filter(is_snapshot).last().cloned();
         let flipped = state
             .disk
             .flip_bit(|name, bytes| (Some(name) == newest.as_ref()).then_some(0..bytes.len()));
         if flipped.is_some() {
+            state.was_flipped = true;
             *self.awaits_repair.borrow_mut() = newest;
         }
         flipped.is_some()

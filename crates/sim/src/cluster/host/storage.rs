@@ -289,7 +289,10 @@ impl Host {
                 bytes.iter_mut().step_by(97).for_each(|byte| *byte ^= 1);
             }
             read.decode(Ok(&bytes));
-            if let Some(reason) = read.failure().filter(|_| !is_bad) {
+            if let Some(reason) = read
+                .failure()
+                .filter(|_| !is_bad && !host.state.borrow().was_flipped)
+            {
                 let text = format!("node {} cannot read {reason}", node_id(host.index));
                 host.cluster().fail("intact-log", text);
             }

@@ -207,6 +207,7 @@ impl Host {
                 }
                 Effect::AbandonSnapshot { group, number } => state.abandon(group, number),
                 Effect::ReadLog(read) => self.read_log(state, read),
+                Effect::Scrub(scrub) => self.scrub(state.lives, scrub),
                 Effect::LoadState(reload) => {
                     cluster.hit(Mark::Reloads);
                     let (config, recovered) = reload.unpack();
@@ -354,6 +355,7 @@ impl State {
 
     fn free_segment(&mut self, segment: SegmentId) {
         self.disk.free_segment(segment.0);
+        self.flipped.take_if(|flipped| *flipped == segment);
         self.synced.retain(|frame| frame.segment != segment);
     }
 }
@@ -408,6 +410,7 @@ impl Process {
             },
             Incoming::ChunkStored(group, number) => Event::ChunkStored { group, number },
             Incoming::LogRead(read) => Event::LogRead(read),
+            Incoming::Scrubbed(scrub) => Event::Scrubbed(scrub),
             Incoming::StateLoaded(group, result) => Event::StateLoaded { group, result },
             Incoming::LongStepEnded(step) => Event::LongStepEnded(step),
             Incoming::Tick => Event::Tick,
