@@ -4,6 +4,7 @@ use kvorum_base::GroupId;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::scale::Ring;
+use kvorum_sim::disk::Disk;
 
 use crate::scenes::{ask, counted, options};
 
@@ -24,6 +25,8 @@ fn survives(options: Options, flip: impl Fn(&Ring, u64)) {
                 Some(false)
             );
         }
+        // The real shell does so after it has freed a segment.
+        (1..=3).for_each(|node| ring.host(node).with_disk(Disk::sync_directory));
         (1..=3).for_each(|node| ring.host(node).end(End::PowerCut));
         (1..=3).for_each(|node| ring.host(node).start());
         ring.sent_within(5_000).await;
