@@ -1,7 +1,8 @@
 //! The S3 credentials: the variables that `object_store` knows, and those of the AWS tools that it does not.
 //!
-//! As in those tools, a variable wins over the profile that `AWS_PROFILE` names. The [options](crate::url) of
-//! a URL and the profile that they name win over both, since the variables are those of all buckets.
+//! As in those tools, a variable wins over the profile that `AWS_PROFILE` names, or else over `[default]`. The
+//! [options](crate::url) of a URL and the profile that they name win over both, since the variables are
+//! those of all buckets.
 
 use std::collections::BTreeMap;
 use std::{fs, io};
@@ -35,8 +36,8 @@ const KEY_PARTS: [(Key, &str); 3] = [
 pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
     let (own, shared) = match (&options.profile, variable("AWS_PROFILE")) {
         (Some(name), _) => (read_own_profile(name)?, Profile::new()),
-        (None, Some(name)) => (Profile::new(), read_profile(&name, "AWS_PROFILE")?),
-        (None, None) => Default::default(),
+        (None, Some(name)) => (Profile::new(), read_profile(&name, Some("AWS_PROFILE"))?),
+        (None, None) => (Profile::new(), read_profile("default", None)?),
     };
     let setting = |name: &str| {
         let of_process = || variable(&format!("AWS_{}", name.to_uppercase()));
@@ -106,10 +107,13 @@ fn with_own(
 /// Fills in the settings that the environment variables have left unset from `profile`.
 fn with_profile(mut builder: AmazonS3Builder, profile: &Profile) -> Result<AmazonS3Builder> {
     let mut wanted = vec![(Key::Region, "region"), (Key::Endpoint, "endpoint_url")];
-    if builder.get_config_value(&Key::AccessKeyId).is_none() {
+    let has_account = [Key::AccessKeyId, Key::WebIdentityTokenFile]
+        .iter()
+        .any(|key| builder.get_config_value(key).is_some());
+    if !has_account && builder.get_config_value(&Key::SkipSignature).as_deref() != Some("true") {
         if let Some(setting) = INDIRECT.iter().find(|name| profile.contains_key(**name)) {
             return Err(Error::new(format!(
-                "the profile in AWS_PROFILE gets its keys by {setting}, which kvorum does not support. Set \
+                "the AWS profile gets its keys by {setting}, which kvorum does not support. Set \
                  the variables that 'aws configure export-credentials --format env' prints"
             )));
         }
@@ -140,7 +144,7 @@ fn trusting(path: &str) -> Result<ClientOptions> {
 /// Reads the AWS profile that a URL names. It must have credentials of its own, since those in the
 /// environment are meant for another bucket.
 fn read_own_profile(name: &str) -> Result<Profile> {
-    let mut profile = read_profile(name, "the URL's option")?;
+    let mut profile = read_profile(name, Some("the URL's option"))?;
     profile.retain(|_, value| !value.is_empty());
     match KEY_PARTS[..2]
         .iter()
@@ -154,7 +158,8 @@ fn read_own_profile(name: &str) -> Result<Profile> {
     }
 }
 
-fn read_profile(name: &str, named_by: &str) -> Result<Profile> {
+/// Reads a profile. It must exist if something has named it, and is otherwise empty if it does not.
+fn read_profile(name: &str, named_by: Option<&str>) -> Result<Profile> {
     let home = variable("HOME").unwrap_or_default();
     let paths = [
         ("AWS_CONFIG_FILE", "config"),
@@ -165,7 +170,8 @@ fn read_profile(name: &str, named_by: &str) -> Result<Profile> {
     for path in &paths {
         match fs::read_to_string(path) {
             Ok(text) => add_section(&text, name, &mut profile),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // A service may run with the `HOME` of another user, whose files it cannot read.
+            Err(error) if error.kind() == io::ErrorKind::NotFound || named_by.is_none() => {}
             Err(error) => {
                 return Err(Error::new(format!(
                     "cannot read {path} for the profile {name}: {error}"
@@ -174,11 +180,12 @@ fn read_profile(name: &str, named_by: &str) -> Result<Profile> {
         }
     }
     let places = paths.join(" or ");
-    profile.ok_or_else(|| {
-        Error::new(format!(
+    match (profile, named_by) {
+        (None, Some(named_by)) => Err(Error::new(format!(
             "the profile {name} ({named_by}) is not in {places}"
-        ))
-    })
+        ))),
+        (profile, _) => Ok(profile.unwrap_or_default()),
+    }
 }
 
 /// Adds to `profile` the settings of the section `[NAME]` or `[profile NAME]` of an AWS config file.
@@ -229,6 +236,14 @@ mod tests {
         );
         assert_eq!(account(empty(), "shop").expect("keys"), "north,id,a=");
         assert_eq!(account(with_key, "shop").expect("keys"), "north,own,");
+        for (key, value) in [
+            (Key::WebIdentityTokenFile, "token"),
+            (Key::SkipSignature, "true"),
+        ] {
+            let other = || empty().with_config(key, value);
+            assert_eq!(account(other(), "shop").expect("a region"), "north,,");
+            assert_eq!(account(other(), "sso").expect("no need of keys"), ",,");
+        }
         let refusal = account(empty(), "sso").expect_err("no keys");
         assert!(refusal.0.contains("export-credentials"), "{refusal}");
     }

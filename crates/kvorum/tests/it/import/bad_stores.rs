@@ -228,14 +228,15 @@ fn uploads_have_the_checksum_that_object_lock_asks_for() {
 fn aws_profile_counts() {
     let mut stage = Stage::new();
     stage.environment.retain(|(name, _)| *name != "AWS_REGION");
+    let config = "[default]\nregion = eu-west-3\n[profile shop]\nregion = eu-north-1\n";
     stage.environment.extend([
-        (
-            "AWS_CONFIG_FILE",
-            stage.file("config", "[profile shop]\nregion = eu-north-1\n"),
-        ),
+        ("AWS_CONFIG_FILE", stage.file("config", config)),
         ("AWS_SHARED_CREDENTIALS_FILE", stage.file("credentials", "")),
-        ("AWS_PROFILE", "shop".into()),
     ]);
+    stage
+        .back_up(|head| (!head.contains("/eu-west-3/s3/")).then_some(403))
+        .expect("a backup");
+    stage.environment.push(("AWS_PROFILE", "shop".into()));
     stage
         .back_up(|head| (!head.contains("/eu-north-1/s3/")).then_some(403))
         .expect("a backup");
