@@ -184,13 +184,14 @@ impl<'a> Packed<'a> {
 }
 
 /// How a listpack encodes an element's trailing length when that is exactly 2^14-1, 2^21-1 or 2^28-1. Servers
-/// differ in this within one RDB version, and each reads only its own form. This crate reads both.
+/// differ in this within one RDB version, and many read only their own form. This crate reads both.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Dialect {
     /// The trailing length field starts with an extra zero byte.
     #[default]
     Padded,
-    /// Without a leading zero byte: since Redis 8.8 and Valkey 9.1.
+    /// Without a leading zero byte. Every Valkey since 9.1 reads this. So does every Redis since 8.8, but the
+    /// later ones only under the RDB versions 14 and 15.
     Tight,
 }
 

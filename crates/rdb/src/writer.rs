@@ -1,5 +1,5 @@
-//! Writes an RDB file: of version 10, which Redis 7.0, Valkey and all their successors load, or of the first
-//! version of Redis or Valkey in which hash fields can expire.
+//! Writes an RDB file: of version 10, which Redis 7.0, Valkey and all their successors load, or of a later
+//! one that some hashes and streams need.
 
 use std::io::{self, BufReader, Read, Seek, Write};
 

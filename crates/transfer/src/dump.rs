@@ -38,8 +38,9 @@ pub(crate) const GONE: i64 = 0;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Server {
     /// The server's encoding of streams.
-    pub dialect: Dialect,
-    /// The server's RDB version. `None` if no server was named; exporting a hash field's TTL then fails.
+    pub(crate) dialect: Dialect,
+    /// The server's RDB version. `None` if no server was named; a value that servers keep differently then
+    /// fails the export.
     pub(crate) version: Option<Version>,
     /// True if the server has XNACK and XADD IDMP.
     pub(crate) has_extended_streams: bool,
@@ -83,8 +84,6 @@ pub(crate) struct Dump<'a> {
     counted: u64,
     /// Keys that were read in parts while clients changed them.
     pub(crate) changed: Named,
-    /// Streams whose encoding differs between server versions, so that only the chosen server can read them.
-    pub(crate) unportable: Named,
     /// Hashes that were written without their fields' TTLs, which this RDB version cannot store.
     pub(crate) endless: Named,
     /// Streams that were written without their XNACK and XADD IDMP state, which needs Redis 8.8.
@@ -116,7 +115,6 @@ impl<'a> Dump<'a> {
             progress,
             counted: 0,
             changed: Named::default(),
-            unportable: Named::default(),
             modules: Modules::all(),
             module_keys: Named::default(),
             again: Vec::new(),
@@ -172,8 +170,8 @@ impl<'a> Dump<'a> {
                 Some(_) => pages.value(take)?,
                 None => take(Part::Text(b""))?,
             }
-            if value.needs_dialect() {
-                self.unportable.add(name_in(self.database, key));
+            if value.needs_dialect() && self.version.is_none() {
+                return Err(needs_dialect(&name_in(self.database, key)));
             }
             if value.is_simplified() {
                 self.simplified.add(name_in(self.database, key));
@@ -356,8 +354,8 @@ impl<'a> Dump<'a> {
             Err(error @ Error::FieldExpiry) => return Err(error),
             Err(error) => self.maybe_again(key, error)?,
             Ok(has_changed) => {
-                if value.needs_dialect() {
-                    self.unportable.add(name_in(self.database, key));
+                if value.needs_dialect() && self.version.is_none() {
+                    return Err(needs_dialect(&name_in(self.database, key)));
                 }
                 if value.is_simplified() {
                     self.simplified.add(name_in(self.database, key));
@@ -394,6 +392,14 @@ pub(crate) fn needs_server(name: &str) -> Error {
     failed!(
         "fields of {name} have TTLs, which Redis and Valkey keep differently: name the server \
          that will load the file, such as --for redis-7.4 or --for valkey-9"
+    )
+}
+
+/// Returns the error for a stream that depends on the [`Dialect`], if the operator named no server.
+fn needs_dialect(name: &str) -> Error {
+    failed!(
+        "the stream {name} has a value that servers keep differently, and the wrong form crashes them: name \
+         the server that will load the file, such as --for redis-8.12 or --for valkey-9.2"
     )
 }
 

@@ -59,8 +59,6 @@ pub struct Report {
     pub no_moment: Option<String>,
     /// Keys that were read in parts while clients changed them.
     pub changed: Named,
-    /// Streams whose encoding depends on the server version that `--for` names.
-    pub unportable: Named,
     /// Hashes that are written without the expiry times of their fields.
     pub endless: Named,
     /// Streams that are written without the state of XNACK and XADD IDMP.
@@ -133,25 +131,21 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
 pub fn server_of(server: &str) -> Result<Server, &'static str> {
     const FORM: &str =
         "name Redis or Valkey with a version from 7 on, such as redis-7.4 or valkey-9.1";
-    let (tight_since, (timed_since, timed), number) = match server.split_once('-') {
-        Some(("redis", number)) => (vec![8, 8], (vec![7, 4], Version::Redis74), number),
-        Some(("valkey", number)) => (vec![9, 1], (vec![9], Version::Valkey9), number),
-        _ => return Err(FORM),
-    };
+    let (name, number) = server.split_once('-').ok_or(FORM)?;
     let number: Result<Vec<u32>, _> = number.split('.').map(str::parse).collect();
     let number = number.ok().filter(|number| number[0] >= 7).ok_or(FORM)?;
+    let (version, dialect) = match name {
+        "redis" if number >= vec![8, 8] => (Version::Redis88, Dialect::Tight),
+        "redis" if number >= vec![7, 4] => (Version::Redis74, Dialect::Padded),
+        "valkey" if number >= vec![9, 1] => (Version::Valkey9, Dialect::Tight),
+        "valkey" if number >= vec![9] => (Version::Valkey9, Dialect::Padded),
+        "redis" | "valkey" => (Version::Common, Dialect::Padded),
+        _ => return Err(FORM),
+    };
     Ok(Server {
-        has_extended_streams: timed == Version::Redis74 && number >= vec![8, 8],
-        dialect: if number >= tight_since {
-            Dialect::Tight
-        } else {
-            Dialect::Padded
-        },
-        version: Some(if number >= timed_since {
-            timed
-        } else {
-            Version::Common
-        }),
+        dialect,
+        version: Some(version),
+        has_extended_streams: version == Version::Redis88,
     })
 }
 
@@ -254,7 +248,6 @@ fn write_from(
         search_file: None,
         skips_indexes: false,
         changed: std::mem::take(&mut dump.changed),
-        unportable: std::mem::take(&mut dump.unportable),
         endless: std::mem::take(&mut dump.endless),
         simplified: std::mem::take(&mut dump.simplified),
         module_keys: std::mem::take(&mut dump.module_keys),
@@ -304,6 +297,7 @@ mod tests {
         let version_of = |server| server_of(server).map(|server| server.version);
         assert_eq!(version_of("redis-7.2"), Ok(Some(Version::Common)));
         assert_eq!(version_of("redis-7.4"), Ok(Some(Version::Redis74)));
+        assert_eq!(version_of("redis-8.12"), Ok(Some(Version::Redis88)));
         assert_eq!(version_of("valkey-8.1"), Ok(Some(Version::Common)));
         assert_eq!(version_of("valkey-9"), Ok(Some(Version::Valkey9)));
         let dialect_of = |server| server_of(server).map(|server| server.dialect);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use kvorum_base::words::counted;
 use kvorum_client::Login;
-use kvorum_rdb::{Dialect, Kind};
+use kvorum_rdb::Kind;
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::export::{self, Server, server_of};
 use kvorum_transfer::units::amount;
@@ -198,23 +198,16 @@ fn write(
     if report.skips_indexes && path.with_added_extension("search").exists() {
         println!("search indexes are not exported: {text}.search is that of an earlier export");
     }
-    print_lists(&report, order.server, options);
+    print_lists(&report, options);
     Ok(())
 }
 
 /// Prints the keys that the loading server will not get exactly as they are.
-fn print_lists(report: &export::Report, server: Server, options: &Options) {
-    let unportable = match server.dialect {
-        Dialect::Padded => {
-            "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"
-        }
-        Dialect::Tight => "streams cannot be read by servers before Redis 8.8 and Valkey 9.1",
-    };
+fn print_lists(report: &export::Report, options: &Options) {
     let changed = "keys were changed while being read in parts";
     print!("{}", report.changed.listed(changed));
     print!("{}", report.endless.listed(export::ENDLESS));
     print!("{}", report.simplified.listed(export::SIMPLIFIED));
-    print!("{}", report.unportable.listed(unportable));
     let module_keys = match options.skip_module_keys {
         true => "keys are left out for needing the module for JSON or Bloom filters",
         false => {

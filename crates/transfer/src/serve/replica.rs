@@ -216,10 +216,7 @@ impl Replica<'_> {
                 self.pattern.unwrap_or("*").as_bytes(),
             ))?;
         }
-        if self.server.version.is_none() && !dump.unportable.is_empty() {
-            return Err("servers store some of these streams differently: name the replica's version, such as \
-                --for redis-8.8".into());
-        } else if !dump.endless.is_empty() {
+        if !dump.endless.is_empty() {
             self.lose(ENDLESS)?;
         }
         if !dump.simplified.is_empty() {
