@@ -44,6 +44,8 @@ pub enum Feature {
     Batches,
     /// A node that is short of CPU time tells its peers. Older nodes would pass that notice to subscribers.
     StarvationNotices,
+    /// RESTORE and FUNCTION RESTORE accept payloads of any RDB version, and those without a checksum.
+    NewerPayloads,
 }
 
 impl Feature {

@@ -50,6 +50,10 @@ impl<'a> Encoder<'a> {
         rule.holds_at(self.level)
     }
 
+    pub(crate) fn level(&self) -> u32 {
+        self.level
+    }
+
     /// Returns an encoder that nests its command in the outer command `operation`. The outer command's first
     /// argument is `head` followed by the inner operation number. The inner command's arguments come next.
     pub(crate) fn wrapped_in<'b>(&'b mut self, operation: u16, head: &'b [u8]) -> Encoder<'b> {

@@ -4,7 +4,9 @@ use crc::{CRC_64_REDIS, Crc, Table};
 
 pub(crate) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-pub(crate) const VERSION_REDIS_MAX: u16 = 14;
+pub(crate) const VERSION_REDIS_88: u16 = 14;
+pub(crate) const VERSION_REDIS_810: u16 = 15;
+/// The first version of Valkey's own. Valkey leaves all lower ones to Redis.
 pub(crate) const VERSION_VALKEY: u16 = 80;
 
 // The value type byte before a key, which gives the encoding of its value.
@@ -31,13 +33,28 @@ pub(crate) const STREAM_ACTIVE: u8 = 21;
 /// Valkey and the release candidates of Redis 7.4 use this type byte for different encodings of a hash.
 pub(crate) const HASH_EXPIRIES: u8 = 22;
 pub(crate) const HASH_LISTPACK_EXPIRIES: u8 = 23;
+/// Only in Valkey.
+pub(crate) const PATH_HASH: u8 = 23;
 pub(crate) const HASH_EARLIEST: u8 = 24;
 pub(crate) const HASH_LISTPACK_EARLIEST: u8 = 25;
 pub(crate) const STREAM_PRODUCERS: u8 = 26;
 pub(crate) const STREAM_RELEASED: u8 = 27;
 pub(crate) const ARRAY: u8 = 28;
+pub(crate) const HASH_OWN_TEMPLATE_LISTPACK: u8 = 29;
+pub(crate) const HASH_TEMPLATE_LISTPACK: u8 = 30;
+pub(crate) const HASH_OWN_TEMPLATE: u8 = 31;
+pub(crate) const HASH_TEMPLATE: u8 = 32;
+pub(crate) const BITMAP: u8 = 33;
+pub(crate) const SET_LISTPACK_EARLIEST: u8 = 34;
+pub(crate) const SET_EARLIEST: u8 = 35;
+/// Servers number their types upwards from 0, and their opcodes downwards from 255.
+pub(crate) const TYPE_MAX: u8 = 127;
 
 // The opcodes, which introduce everything other than a key.
+/// In Redis, the next key must not be evicted.
+pub(crate) const BLESSED: u8 = 241;
+/// In Redis, the fields that some hashes share.
+pub(crate) const TEMPLATE: u8 = 242;
 /// In Redis, modules' metadata for the next key; in Valkey, slots that were being imported.
 pub(crate) const NOTES: u8 = 243;
 pub(crate) const SLOT_SIZES: u8 = 244;

@@ -2,7 +2,10 @@
 
 use std::{fmt, io};
 
-use crate::code::{VERSION_REDIS_MAX, VERSION_VALKEY};
+use crate::limits::TEMPLATES_BYTES_MAX;
+
+/// The advice for a file that cannot be read to its end, although it may be sound.
+const BY_COMMANDS: &str = "Import from the running server instead, without --follow";
 
 #[derive(Debug)]
 pub enum Error {
@@ -14,14 +17,18 @@ pub enum Error {
     Compressed(&'static str),
     /// The file is not an RDB or AOF file.
     Foreign,
-    /// The file has this unknown RDB version.
-    Version(u16),
+    /// Valkey has compressed the file as a whole.
+    CompressedByValkey,
     /// The file ends too early, after this many bytes.
     Truncated(u64),
     /// The file is corrupt. Holds the offset that reading had reached, and the reason.
     Damaged(u64, &'static str),
     /// The file has this unknown type byte before this offset.
     UnknownType(u64, u8),
+    /// This key, of this database, has this unknown type byte. So the end of its value is unknown too.
+    UnknownKey(Vec<u8>, u64, u8),
+    /// The templates of hashes exceed their [limit](TEMPLATES_BYTES_MAX).
+    Templates,
     /// Valkey wrote the file while it was importing slots, so it has only some of their keys.
     SlotsMoving,
     /// The strings in a DUMP payload decompress to more bytes than the caller allows.
@@ -39,6 +46,7 @@ impl Error {
             [b'B', b'Z', b'h', ..] => Self::Compressed("bzip2"),
             [0x04, 0x22, 0x4d, 0x18, ..] => Self::Compressed("lz4"),
             [b'P', b'K', 3, 4, ..] => Self::Compressed("zip"),
+            [b'V', b'C', b'S', ..] => Self::CompressedByValkey,
             _ => Self::Foreign,
         }
     }
@@ -53,10 +61,9 @@ impl fmt::Display for Error {
                 write!(out, "the file is compressed with {by}: unpack it first")
             }
             Self::Foreign => write!(out, "this is no RDB or AOF file of Redis or Valkey"),
-            Self::Version(version) => write!(
+            Self::CompressedByValkey => write!(
                 out,
-                "the file has RDB version {version}; kvorum reads those up to {VERSION_REDIS_MAX} and \
-                 Valkey's {VERSION_VALKEY}. Import from the running server instead"
+                "Valkey has compressed the whole file: save it again after CONFIG SET rdbcompression yes"
             ),
             Self::Truncated(at) => write!(
                 out,
@@ -65,8 +72,19 @@ impl fmt::Display for Error {
             Self::Damaged(at, what) => write!(out, "the file is damaged before byte {at}: {what}"),
             Self::UnknownType(at, code) => write!(
                 out,
-                "type {code} before byte {at} is not known: the file is damaged, or neither Redis nor \
-                 Valkey wrote it"
+                "kvorum does not know the code {code} before byte {at}: the data is damaged, or from a \
+                 newer server. {BY_COMMANDS}"
+            ),
+            Self::UnknownKey(name, database, code) => write!(
+                out,
+                "kvorum does not know the type {code} of the key {:.1024} (database {database}), and \
+                 cannot read past it: the file is damaged, or from a newer server. {BY_COMMANDS}",
+                name.escape_ascii().to_string()
+            ),
+            Self::Templates => write!(
+                out,
+                "the templates of hashes take over {} MiB. {BY_COMMANDS}",
+                TEMPLATES_BYTES_MAX >> 20
             ),
             Self::SlotsMoving => write!(
                 out,

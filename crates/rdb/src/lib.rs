@@ -7,6 +7,9 @@
 //!   [`open_payload`] finds the value in a payload of DUMP, and [`payload_of_value`] makes one.
 //! - [`aof`] reads manifests and commands.
 //!
+//! A version only selects the meaning of the type bytes: that of Redis below 80, and that of Valkey from there
+//! on. A newer version is read as far as its types are known.
+//!
 //! Replicas read payloads in apply. So a change to the input that the codec accepts, or to the parts that it
 //! returns, needs a new level.
 //!
@@ -28,6 +31,7 @@ mod part;
 mod payload;
 mod reader;
 mod stream;
+mod template;
 mod value;
 mod value_writer;
 mod writer;
@@ -35,10 +39,10 @@ mod writer;
 pub use code::RETENTION;
 pub use error::Error;
 pub use packed::Dialect;
-pub use part::{Counters, Id, Kind, Part};
+pub use part::{Counters, EXPIRING_SET, Id, Kind, Part};
 pub use payload::{
-    is_payload, libraries_in, open_payload, payload_of_libraries, payload_of_value,
-    read_value_within, seal_payload,
+    is_early_payload, is_payload, libraries_in, open_payload, payload_of_libraries,
+    payload_of_value, read_value_within, seal_payload,
 };
 pub use reader::{Item, Key, Reader, is_rdb};
 pub use value::{Encoding, read_value};

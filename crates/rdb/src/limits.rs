@@ -14,6 +14,10 @@ pub const ARGS_MAX: u64 = 1 << 20;
 /// The most pending entries of a consumer group. They are buffered, since their consumers come after them.
 pub const PENDING_MAX: u64 = 1 << 22;
 
+/// The size limit of all templates of hashes in a file, which are held until its end. A file with more is
+/// refused.
+pub const TEMPLATES_BYTES_MAX: usize = 96 << 20;
+
 /// The most memory that an RDB reader uses, apart from the strings of the element that it is reading. This
 /// bound follows from the other limits in this file.
 pub const MEMORY_BYTES_MAX: usize = 512 << 20;

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// The name of the [foreign](Part::Foreign) type that a set has while any of its members has an expiry time.
+pub const EXPIRING_SET: &str = "set with expiring members";
+
 /// The type of a value. Each variant lists the [`Part`]s that such a value consists of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -101,7 +104,8 @@ pub enum Part<'a> {
     Request(&'a [u8], &'a [u8], Id),
     /// How many XADD IDMP requests a stream has ever remembered, and how many were duplicates. Absent if 0.
     RequestCounters(u64, u64),
-    /// The value was skipped, since its type, named here, is not a [`Kind`].
+    /// The value was skipped, since its type, named here, is not a [`Kind`]. With [`EXPIRING_SET`], one
+    /// member was skipped.
     Foreign(&'a str),
     /// Data beyond the [limits](crate::limits) was skipped, so the value is incomplete.
     TooLarge,

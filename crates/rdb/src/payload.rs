@@ -1,8 +1,8 @@
 //! Payloads of DUMP and of FUNCTION DUMP.
 //!
 //! ```text
-//! of a key      code, value, version 2, CRC64
-//! of libraries  (0xf5, source)..., version 2, CRC64
+//! of a key      code, value, version 2, CRC64 or zero
+//! of libraries  (0xf5, source)..., version 2, CRC64 or zero
 //! ```
 //!
 //! A compressed string can expand 88 times. So the caller that reads a client's payload passes an
@@ -13,7 +13,7 @@ use std::io::{self, Cursor};
 use crate::code::{self, CHECKSUM};
 use crate::input::Input;
 use crate::output::Output;
-use crate::reader::{WRONG_CHECKSUM, known};
+use crate::reader::WRONG_CHECKSUM;
 use crate::{Dialect, Encoding, Error, Kind, Part, ValueWriter, Version};
 
 /// Verifies a payload's checksum, and returns its version and its content.
@@ -22,10 +22,15 @@ fn unsealed(payload: &[u8]) -> Result<(u16, &[u8]), Error> {
     let Some((checked @ [content @ .., low, high], checksum)) = payload.split_last_chunk() else {
         return Err(Error::Truncated(len));
     };
-    if CHECKSUM.checksum(checked) != u64::from_le_bytes(*checksum) {
+    // Redis writes zero into the payloads that it logs for itself.
+    let checksum = u64::from_le_bytes(*checksum);
+    if checksum != 0 && checksum != CHECKSUM.checksum(checked) {
         return Err(Error::Damaged(len, WRONG_CHECKSUM));
     }
-    Ok((known(u16::from_le_bytes([*low, *high]))?, content))
+    match u16::from_le_bytes([*low, *high]) {
+        0 => Err(Error::Damaged(len, "the version is 0")),
+        version => Ok((version, content)),
+    }
 }
 
 /// Appends the RDB version and the checksum that end a DUMP payload.
@@ -34,7 +39,7 @@ pub fn seal_payload(mut content: Vec<u8>, version: Version) -> Vec<u8> {
     let number = match version {
         Version::Common => 10,
         Version::Redis74 => 12,
-        Version::Redis88 => 14,
+        Version::Redis88 => code::VERSION_REDIS_88,
         Version::Valkey9 => code::VERSION_VALKEY,
     };
     content.extend_from_slice(&number.to_le_bytes());
@@ -42,20 +47,32 @@ pub fn seal_payload(mut content: Vec<u8>, version: Version) -> Vec<u8> {
     content
 }
 
-/// Returns whether the bytes end with a known version and a correct checksum.
+/// Returns whether the bytes end with a version, and with a correct checksum or zero.
 #[must_use]
 pub fn is_payload(payload: &[u8]) -> bool {
     unsealed(payload).is_ok()
 }
 
+/// Like [`is_payload`], but only up to the versions of Redis 8.8 and Valkey 9.1, and not without a checksum.
+/// The newer encodings are unknown in those versions.
+#[must_use]
+pub fn is_early_payload(payload: &[u8]) -> bool {
+    let Some((checked @ [.., low, high], checksum)) = payload.split_last_chunk() else {
+        return false;
+    };
+    let version = u16::from_le_bytes([*low, *high]);
+    matches!(version, 1..=code::VERSION_REDIS_88 | code::VERSION_VALKEY)
+        && CHECKSUM.checksum(checked) == u64::from_le_bytes(*checksum)
+}
+
 /// Returns the value in a payload of DUMP, for [`read_value`](crate::read_value) or [`read_value_within`].
 ///
 /// # Errors
-/// If the payload is damaged, or its version or type is not known.
+/// If the payload is damaged, or its type is not known.
 pub fn open_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
     let (version, content) = unsealed(payload)?;
     let (code, value) = content.split_first().ok_or(Error::Truncated(0))?;
-    let encoding = Encoding::of(*code, version).ok_or(Error::UnknownType(1, *code))?;
+    let encoding = Encoding::of(*code, version, None).ok_or(Error::UnknownType(1, *code))?;
     let mut input = Input::new(value);
     Ok((
         encoding.completed(&mut input)?,
@@ -69,7 +86,7 @@ pub fn open_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
 /// If the value is damaged or exceeds the allowance, or `visit` fails.
 pub fn read_value_within<E: From<Error>>(
     value: &[u8],
-    encoding: Encoding,
+    encoding: &Encoding,
     allowance: &mut u64,
     mut visit: impl FnMut(Part<'_>) -> Result<(), E>,
 ) -> Result<(), E> {

@@ -5,10 +5,12 @@
 //! ```
 
 use std::io::BufRead;
+use std::sync::Arc;
 
 use crate::code;
 use crate::input::Input;
 use crate::module::{Module, skip_tagged};
+use crate::template::Templates;
 use crate::{Encoding, Error, Part};
 
 const HEADER_BYTES: usize = 9;
@@ -35,6 +37,8 @@ pub struct Key {
     pub end: Option<i64>,
     /// True if modules had metadata for the key, which was skipped.
     pub has_notes: bool,
+    /// True if BLESS has protected the key from eviction.
+    pub is_blessed: bool,
     pub encoding: Encoding,
 }
 
@@ -44,6 +48,7 @@ pub struct Reader<R> {
     version: u16,
     database: u64,
     stream_database: u64,
+    templates: Arc<Templates>,
     /// The encoding of the last key's value, until that value is read.
     unread: Option<Encoding>,
 }
@@ -59,18 +64,11 @@ fn digits_of(header: &[u8]) -> Option<&[u8]> {
         .or(header.strip_prefix(b"VALKEY"))
 }
 
-pub(crate) fn known(version: u16) -> Result<u16, Error> {
-    match version {
-        1..=code::VERSION_REDIS_MAX | code::VERSION_VALKEY => Ok(version),
-        _ => Err(Error::Version(version)),
-    }
-}
-
 impl<R: BufRead> Reader<R> {
     /// Reads the header.
     ///
     /// # Errors
-    /// If this is no RDB file of a known version.
+    /// If this is no RDB file.
     pub fn new(from: R) -> Result<Self, Error> {
         let (mut input, mut header) = (Input::new(from), Vec::new());
         while header.len() < HEADER_BYTES && (is_rdb(&header) || !input.is_at_end()?) {
@@ -78,12 +76,14 @@ impl<R: BufRead> Reader<R> {
         }
         let version =
             digits_of(&header).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-        let version = known(version.ok_or(Error::of_beginning(&header))?)?;
+        let version =
+            (version.filter(|version| *version > 0)).ok_or(Error::of_beginning(&header))?;
         Ok(Self {
             input,
             version,
             database: 0,
             stream_database: 0,
+            templates: Arc::default(),
             unread: None,
         })
     }
@@ -105,7 +105,8 @@ impl<R: BufRead> Reader<R> {
     /// If the file is damaged.
     pub fn item(&mut self) -> Result<Option<Item>, Error> {
         self.value(|_| Ok::<(), Error>(()))?;
-        let (input, mut end, mut has_notes) = (&mut self.input, None, false);
+        let (input, is_valkey) = (&mut self.input, self.version >= code::VERSION_VALKEY);
+        let (mut end, mut has_notes, mut is_blessed) = (None, false, false);
         loop {
             match input.byte()? {
                 code::LAST => return self.check().map(|()| None),
@@ -133,9 +134,9 @@ impl<R: BufRead> Reader<R> {
                 code::FUNCTIONS => {
                     return Ok(Some(Item::Functions(input.string()?.unwrap_or_default())));
                 }
-                code::NOTES if self.version == code::VERSION_VALKEY => {
-                    return Err(Error::SlotsMoving);
-                }
+                code::BLESSED if !is_valkey => is_blessed = true,
+                code::TEMPLATE if !is_valkey => Arc::make_mut(&mut self.templates).add(input)?,
+                code::NOTES if is_valkey => return Err(Error::SlotsMoving),
                 code::NOTES => {
                     has_notes = true;
                     for _ in 0..input.number()? {
@@ -143,26 +144,39 @@ impl<R: BufRead> Reader<R> {
                         skip_tagged(input)?;
                     }
                 }
-                code => {
-                    let unknown = Error::UnknownType(input.offset, code);
-                    // Accept Redis 8.8's stream type in any RDB version, since kvorum's temporary files mix
-                    // it with Valkey's types.
-                    let version = match code {
-                        code::STREAM_RELEASED => code::VERSION_REDIS_MAX,
-                        _ => self.version,
-                    };
-                    let encoding = Encoding::of(code, version).ok_or(unknown)?;
-                    let name = input.string()?;
+                code @ ..=code::TYPE_MAX => {
+                    let (name, encoding) = self.head(code)?;
                     return Ok(Some(Item::Key(Key {
-                        encoding: *self.unread.insert(encoding.completed(input)?),
                         database: self.database,
                         name,
                         end,
                         has_notes,
+                        is_blessed,
+                        encoding,
                     })));
                 }
+                code => return Err(Error::UnknownType(input.offset, code)),
             }
         }
+    }
+
+    /// Reads the name of a key with this type byte, and finds the encoding of its value.
+    fn head(&mut self, code: u8) -> Result<(Option<Vec<u8>>, Encoding), Error> {
+        // kvorum's temporary files mix Redis 8.8's stream type with Valkey's types.
+        let version = match (code, self.version) {
+            (code::STREAM_RELEASED, code::VERSION_VALKEY) => code::VERSION_REDIS_88,
+            _ => self.version,
+        };
+        let name = self.input.string()?;
+        let Some(encoding) = Encoding::of(code, version, Some(&self.templates)) else {
+            return Err(Error::UnknownKey(
+                name.unwrap_or_default(),
+                self.database,
+                code,
+            ));
+        };
+        let encoding = self.unread.insert(encoding.completed(&mut self.input)?);
+        Ok((name, encoding.clone()))
     }
 
     /// Hands the parts of the last key's value to `visit`.

@@ -241,6 +241,14 @@ fn no_damage_makes_a_reader_panic_hang_or_grow() {
         .map(|server| file(&format!("{server}.rdb")))
         .to_vec();
     originals.push(rare_file(&RARE.map(|(key, _)| key).concat()));
+    // A template with two hashes, sets whose members expire, a bitmap, and a path hash.
+    let newer =
+        b"REDIS0017\xf2\0\x01\x01a\x20\x01k\0\x01v\x1e\x01k\x0b\x0b\0\0\0\x02\0\0\x01\x05\x01\xff\
+                  \x23\x01kearliest\x01\x01\x01m\x21\x01k\x01\x01b";
+    for file in [&newer[..], b"VALKEY081\x17\x01k\x01\x01p\x01\x01f\x01v"] {
+        originals.push([file, END].concat());
+        check(&[file, END].concat()).expect("sound");
+    }
     originals.extend(
         ["1.incr.aof", "manifest"]
             .map(|name| file(&format!("redis-8.8.aof/appendonly.aof.{name}"))),

@@ -16,6 +16,9 @@ pub enum Error {
     /// The source of an import does not reply.
     #[error("the source: {0}")]
     Source(#[source] kvorum_client::Error),
+    /// The source of an import has begun a snapshot, and not sent all of it.
+    #[error("the source's snapshot broke off: {0}")]
+    BrokenSnapshot(#[source] kvorum_client::Error),
     /// The source of an import has answered a command with an error.
     #[error("the source {server} refuses {command}: {reply}")]
     SourceRefuses {
@@ -95,6 +98,7 @@ impl Error {
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Cluster(error) | Self::Source(error) => !error.is_denied(),
+            Self::BrokenSnapshot(_) => true,
             Self::SourceRefuses { reply, .. } => {
                 let others = ["NOMASTERLINK ", "BUSY ", "ASK ", "OOM "];
                 kvorum_client::Retry::of(reply).is_some()

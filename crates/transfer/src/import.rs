@@ -239,6 +239,8 @@ impl Import {
             sleep(COMPARE_PAUSE).await;
             let mut reader = Reader::of(source, std::mem::take(&mut self.doubtful));
             self.pass(&mut reader, Task::Compare).await?;
+            // These keys have another type by now.
+            (reader.others.into_iter()).for_each(|(_, key)| self.doubt(key));
         }
         self.progress.keys = compared;
         for key in std::mem::take(&mut self.doubtful) {

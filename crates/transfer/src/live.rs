@@ -112,6 +112,12 @@ impl<'a> Live<'a> {
                 None => report.leave_out(HIGH_DATABASES, other.to_string()),
             }
         }
+        for source in &mut sources {
+            for pair in &pairs {
+                source.select(pair.from).await?;
+                (source.add_blessed(options.pattern.as_deref(), &mut report)).await?;
+            }
+        }
         let import = Import::new(target, options.replace, report, None);
         Ok(Self {
             runtime,

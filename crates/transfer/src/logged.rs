@@ -1,15 +1,67 @@
 //! Commands as a server logs them, in an AOF or for its replicas, and their equivalents in kvorum.
 //!
-//! A server logs only what took effect, so conditions are dropped. Each expiry time becomes an absolute time
-//! in milliseconds.
+//! A server logs only what took effect, so conditions are dropped. An unknown option may be more than a
+//! condition, so it fails the command. Each expiry time becomes an absolute time in milliseconds.
 
+use kvorum_rdb::EXPIRING_SET;
 use kvorum_resp::ArgsBuf;
 
-use crate::error::Result;
+use crate::error::{Error, Result, failed};
+use crate::report::name_of;
 use crate::store::parsed;
 use crate::units::now_ms;
 
 const MALFORMED: &str = "its arguments are malformed";
+
+/// The options that only decide whether a command takes effect, or what it replies.
+const CONDITIONS: &[&str] = &["NX", "XX", "GT", "LT", "FNX", "FXX", "GET"];
+
+/// The writes to arrays, vector sets and path hashes.
+const OF_OTHER_TYPES: &[&str] = &[
+    "ARDEL",
+    "ARDELRANGE",
+    "ARINSERT",
+    "ARMSET",
+    "ARRING",
+    "ARSEEK",
+    "ARSET",
+    "VADD",
+    "VREM",
+    "VSETATTR",
+    "PHDEL",
+    "PHMSET",
+    "PHPATHDEL",
+    "PHSET",
+];
+/// The prefixes of modules' commands that write only to the modules' own types.
+const OF_MODULES: [&[u8]; 6] = [b"TS.", b"CF.", b"CMS.", b"TOPK.", b"TDIGEST.", b"FT.SUG"];
+
+/// What is known of a logged command that kvorum lacks.
+pub(crate) struct Lacked<'a> {
+    /// The keys that it changes. Any other that it changes already has a type that kvorum lacks.
+    pub(crate) keys: &'a [&'a [u8]],
+    /// The type that those keys then have, if kvorum lacks it too.
+    pub(crate) type_name: Option<String>,
+}
+
+/// Describes a command that kvorum lacks; `None` if any of its arguments may be a key that it changes.
+pub(crate) fn lacked<'a>(args: &'a [&'a [u8]]) -> Option<Lacked<'a>> {
+    let (keys, type_name) = match args[0] {
+        b"RESTORE-ASKING" => (1..2, None),
+        b"LMOVEM" | b"ZMOVE" | b"ZMOVEMEMBER" => (1..3, None),
+        b"BLESS" => (2..3, None),
+        b"SADDEX" | b"SPEXPIREAT" | b"SPERSIST" => (1..2, Some(EXPIRING_SET.into())),
+        b"BITCONVERT" => (1..2, Some("bitmap".into())),
+        b"BITROAROP" => (2..3, Some("bitmap".into())),
+        name if is(name, OF_OTHER_TYPES)
+            || OF_MODULES.iter().any(|prefix| name.starts_with(prefix)) =>
+        {
+            (1..2, Some(format!("\"made by {}\"", name_of(name))))
+        }
+        _ => return None,
+    };
+    args.get(keys).map(|keys| Lacked { keys, type_name })
+}
 
 /// Adapts a command to kvorum, and adds `delay_ms` to each expiry time. Its name must be in upper case.
 pub(crate) fn translate(args: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
@@ -37,6 +89,7 @@ fn with_absolute_expiries(args: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
         })
     };
     let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
+        check_options(&args[3..], CONDITIONS, &[])?;
         Ok(join(&[&[b"PEXPIREAT", key, &text(expiry(unit, time)?)]]))
     };
     match *args {
@@ -108,6 +161,7 @@ pub(crate) fn sets_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
 }
 
 pub(crate) fn expiry_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option<i64>> {
+    check_options(options, &["REPLACE", "ABSTTL"], &["IDLETIME", "FREQ"])?;
     let is_absolute = options.iter().any(|arg| is(arg, &["ABSTTL"]));
     (life != b"0")
         .then(|| expiry(if is_absolute { b"PXAT" } else { b"PX" }, life))
@@ -165,18 +219,40 @@ enum Life {
 
 impl Life {
     fn of(mut options: &[&[u8]]) -> Result<Self> {
+        let mut life = Self::Endless;
         loop {
-            options = match options {
-                [] => return Ok(Self::Endless),
-                [arg, ..] if is(arg, &["KEEPTTL"]) => return Ok(Self::Kept),
-                [unit, time, ..] if is(unit, &["EX", "PX", "EXAT", "PXAT"]) => {
-                    return expiry(unit, time).map(Self::Until);
+            (life, options) = match options {
+                [] => return Ok(life),
+                [arg, rest @ ..] if is(arg, &["KEEPTTL"]) => (Self::Kept, rest),
+                [unit, time, rest @ ..] if is(unit, &["EX", "PX", "EXAT", "PXAT"]) => {
+                    (Self::Until(expiry(unit, time)?), rest)
                 }
-                [arg, _, rest @ ..] if is(arg, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => rest,
-                [_, rest @ ..] => rest,
+                [arg, _, rest @ ..] if is(arg, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => (life, rest),
+                [arg, rest @ ..] if is(arg, CONDITIONS) => (life, rest),
+                [other, ..] => return Err(unknown_option(other)),
             };
         }
     }
+}
+
+/// Fails unless each option is one of `flags`, or one of `with_value` followed by its value.
+pub(crate) fn check_options(
+    mut options: &[&[u8]],
+    flags: &[&str],
+    with_value: &[&str],
+) -> Result<()> {
+    loop {
+        options = match options {
+            [] => return Ok(()),
+            [flag, rest @ ..] if is(flag, flags) => rest,
+            [name, _, rest @ ..] if is(name, with_value) => rest,
+            [other, ..] => return Err(unknown_option(other)),
+        };
+    }
+}
+
+fn unknown_option(option: &[u8]) -> Error {
+    failed!("the option {} is not known", name_of(option))
 }
 
 /// Converts an expiry option of SET, such as `EX 10`, to Unix milliseconds.

@@ -16,6 +16,9 @@ const KEPT_NAMES_MAX: usize = 1000;
 /// The maximum bytes of a key that are shown.
 const NAME_BYTES_MAX: usize = 1024;
 
+/// The message for keys that BLESS protects at the source. It is printed after their number.
+pub(crate) const BLESSED: &str = "keys lose their protection from eviction (BLESS)";
+
 /// A count of items, with the names of the first ones.
 #[derive(Default, Debug, Serialize)]
 pub struct Named {

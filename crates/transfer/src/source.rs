@@ -6,6 +6,7 @@ use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of_key;
 use kvorum_client::{Link, Routes, reply_text};
 use kvorum_kv::limits::WRITE_BYTES_MAX;
+use kvorum_rdb::{EXPIRING_SET, Kind};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_args;
 use kvorum_tls::Tls;
@@ -13,9 +14,10 @@ use kvorum_tls::Tls;
 use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::fields;
+use crate::file::matches;
 use crate::libraries::{self, Libraries};
 use crate::plain::{PlainType, elements_of};
-use crate::report::Report;
+use crate::report::{BLESSED, Report, name_in};
 use crate::store::number;
 use crate::units::now_ms;
 
@@ -112,6 +114,8 @@ pub(crate) struct Source {
     has_expiretime: bool,
     /// True if the server supports expiring hash fields.
     pub(crate) has_field_expiries: bool,
+    /// True if the server supports expiring members of sets, which kvorum does not.
+    has_member_expiries: bool,
 }
 
 impl Source {
@@ -160,15 +164,18 @@ impl Source {
             database: 0,
             has_expiretime: false,
             has_field_expiries: false,
+            has_member_expiries: false,
         };
         source.select(address.database.unwrap_or(0)).await?;
         let mut request = Vec::new();
         put_args(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_expiry_query(b"kvorum", &[b"field", b""], &mut request);
-        let replies = source.exchange(&request, 2).await?;
+        put_member_query(b"kvorum", &[b"member"], &mut request);
+        let replies = source.exchange(&request, 3).await?;
         // Probe which commands the server has. A MOVED reply also shows that the command exists.
         source.has_expiretime = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
         source.has_field_expiries = !replies[1].starts_with(b"-ERR");
+        source.has_member_expiries = !replies[2].starts_with(b"-ERR");
         Ok(source)
     }
 
@@ -241,6 +248,32 @@ impl Source {
         let reply = self.reply_to(&libraries::LIST).await?;
         if let Err(error) = found.add_listed(&reply) {
             report.leave_out(UNLISTED, format!("{}: {error}", self.server));
+        }
+        Ok(())
+    }
+
+    /// Reports the matching keys of the selected database that BLESS protects from eviction.
+    pub(crate) async fn add_blessed(
+        &mut self,
+        pattern: Option<&str>,
+        report: &mut Report,
+    ) -> Result<()> {
+        // Ask INFO first, so that a user needs the right to BLESS only if there are such keys.
+        let info = self.query(&[b"INFO"]).await?;
+        let has_any = (String::from_utf8_lossy(&info).lines()).any(|line| {
+            line.strip_prefix("blessed_keys:")
+                .is_some_and(|count| count != "0")
+        });
+        let mut cursor = has_any.then(|| b"0".to_vec());
+        while let Some(at) = cursor {
+            let reply = self.query(&[b"BLESS", b"SCAN", &at, b"NO-EVICT"]).await?;
+            let (next, keys) = walked(&reply).ok_or(Error::Protocol)?;
+            for key in elements_of(keys).unwrap_or_default() {
+                if matches(pattern.unwrap_or("*").as_bytes(), key) {
+                    report.leave_out_once(BLESSED, name_in(self.database.into(), key));
+                }
+            }
+            cursor = next;
         }
         Ok(())
     }
@@ -375,6 +408,39 @@ impl Source {
         self.expiries_in(&reply.unwrap_or_default())
     }
 
+    fn may_expire_members(&self, kind: PlainType) -> bool {
+        self.has_member_expiries && kind.in_file() == Kind::Set
+    }
+
+    /// Returns for each set, given by its key and some members, whether one of those has an expiry time.
+    async fn are_expiring(&mut self, sets: &[(&[u8], Vec<&[u8]>)]) -> Result<Vec<bool>> {
+        let mut requests = Vec::new();
+        for (key, members) in sets {
+            put_member_query(key, members, &mut requests);
+        }
+        let replies = self.exchange(&requests, sets.len()).await?;
+        let is_expiring = |reply: &Vec<u8>| match fields::expiries_in(reply) {
+            Ok(ends) => Ok(ends.iter().any(|end| *end >= 0)),
+            Err(error) => Err(self.refusal(b"SPEXPIRETIME", error.to_string().as_bytes())),
+        };
+        replies.iter().map(is_expiring).collect()
+    }
+
+    /// Returns true if a large collection is a set in which a member has an expiry time.
+    async fn is_expiring(&mut self, head: &Head) -> Result<bool> {
+        if !self.may_expire_members(head.kind) {
+            return Ok(false);
+        }
+        let (mut walk, _) = self.walk(head).await?;
+        while let Some(part) = self.part(head, &mut walk).await? {
+            let set = (&head.key[..], elements_of(&part).unwrap_or_default());
+            if self.are_expiring(&[set]).await? == [true] {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     fn expiries_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
         fields::expiries_in(reply)
             .map_err(|error| self.refusal(b"HPEXPIRETIME", error.to_string().as_bytes()))
@@ -456,6 +522,18 @@ impl Source {
         }
         Ok(None)
     }
+}
+
+fn put_member_query(key: &[u8], members: &[&[u8]], out: &mut Vec<u8>) {
+    let count = members.len().to_string();
+    put_args(
+        out,
+        &[
+            &[b"SPEXPIRETIME", key, b"MEMBERS", count.as_bytes()],
+            members,
+        ]
+        .concat(),
+    );
 }
 
 /// Splits a reply to SCAN or a similar command into the next cursor, `None` at the end, and the elements.
@@ -557,6 +635,10 @@ impl<'a> Reader<'a> {
     pub(crate) async fn next(&mut self) -> Result<Option<Load>> {
         loop {
             if let Some(head) = self.heads.pop_front_if(|head| head.is_large) {
+                if self.source.is_expiring(&head).await? {
+                    self.others.push((EXPIRING_SET.into(), head.key));
+                    continue;
+                }
                 return Ok(Some(match head.kind.is_string() {
                     true => Load::TooLong(head.key),
                     false => Load::Large(head),
@@ -628,6 +710,13 @@ impl<'a> Reader<'a> {
                 is_large: true,
             });
         }
+        let sets = (records.iter()).filter(|record| self.source.may_expire_members(record.kind));
+        let sets = Vec::from_iter(sets.map(|set| (&set.key[..], set.args())));
+        let mut answers = self.source.are_expiring(&sets).await?.into_iter();
+        let expiring = records.extract_if(.., |record| {
+            self.source.may_expire_members(record.kind) && answers.next() == Some(true)
+        });
+        (self.others).extend(expiring.map(|set| (EXPIRING_SET.into(), set.key)));
         Ok(records)
     }
 }

@@ -208,7 +208,7 @@ pub(crate) fn visit_requests(dump: &[u8], visit: Visit<'_>) -> Result<bool> {
     let Some(Ok((encoding, value))) = payload.flatten().map(open_payload) else {
         return Ok(false);
     };
-    let read = read_value(value, encoding, |part| match part {
+    let read = read_value(value, &encoding, |part| match part {
         Part::Request(..) => visit(part),
         _ => Ok(()),
     });

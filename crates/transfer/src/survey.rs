@@ -23,8 +23,8 @@ use crate::report::{Named, Report, name_of};
 use crate::source::{Head, Load, Reader, Source};
 use crate::units::amount;
 
-/// Commands that only servers send to each other, so that no application would miss them.
-const OF_REPLICATION: [&str; 3] = ["psync", "replconf", "sync"];
+/// Commands that replicas and imports send, so that their calls tell nothing of the application.
+const OF_COPYING: [&str; 5] = ["psync", "replconf", "sync", "spexpiretime", "bless|scan"];
 
 /// The result of `ctl import --check`.
 #[derive(Default, Debug, Serialize)]
@@ -62,6 +62,7 @@ pub fn of_server(from: &Address, tls: &Tls, pattern: Option<&str>) -> Result<Sur
             .concat()
             {
                 source.select(database).await?;
+                source.add_blessed(pattern, &mut report).await?;
                 survey
                     .add_keys(Reader::all(source, pattern), database, &mut progress)
                     .await?;
@@ -91,7 +92,7 @@ impl Survey {
         let lines = info
             .lines()
             .filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(":calls="));
-        for (name, rest) in lines.filter(|(name, _)| !OF_REPLICATION.contains(name)) {
+        for (name, rest) in lines.filter(|(name, _)| !OF_COPYING.contains(name)) {
             let Some(calls @ 1..) = rest
                 .split(',')
                 .next()

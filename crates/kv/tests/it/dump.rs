@@ -203,6 +203,51 @@ fn a_stream_keeps_its_released_entries_and_requests_once_the_level_has_them() {
     assert_eq!(dump(&mut new, "s")[0], dump(&mut old, "s")[0]);
 }
 
+/// Replaces the version of a payload, and its checksum with zero.
+pub(crate) fn unchecked(payload: &[u8], version: u8) -> Vec<u8> {
+    [&payload[..payload.len() - 10], &[version], &[0; 9]].concat()
+}
+
+#[test]
+fn newer_payloads_and_those_without_a_checksum_need_the_seventh_level() {
+    let text = seal_payload(b"\0\x01v".to_vec(), Version::Common);
+    let template = seal_payload(b"\x1f\x01\x01\x01f\x01v".to_vec(), Version::Redis88);
+    let script = b"return redis.pcall('RESTORE', KEYS[1], 0, ARGV[1], 'REPLACE')";
+    for (payload, read) in [
+        (
+            b"\0\x01v\x11\0\x06\xb2\xd9\x26\xf5\x33\xc8\x72".to_vec(),
+            "GET k",
+        ),
+        (
+            b"\0\x01v\x51\0\x37\xfd\xba\x50\x7a\xf5\x04\xb3".to_vec(),
+            "GET k",
+        ),
+        (unchecked(&text, 12), "GET k"),
+        (unchecked(&template, 15), "HGET k f"),
+    ] {
+        let args: [&[u8]; 5] = [b"EVAL", script, b"1", b"k", &payload];
+        let (mut old, mut new) = (keyspace_of_level(6, CLOCK), keyspace_at(CLOCK));
+        assert_eq!(restore(&mut old, "k", &payload), BAD_DATA);
+        let reply = request(&mut old, &args.iter().collect());
+        assert!(reply.starts_with(b"-ERR DUMP payload version or checksum"));
+        assert_eq!(request(&mut new, &args.iter().collect()), OK.as_bytes());
+        assert_eq!(restore(&mut new, "k", &payload), OK);
+        assert_eq!(run(&mut new, read), "$1\r\nv\r\n");
+        fuzz_payload(&payload[..payload.len() - 10]);
+    }
+    // The sixth level takes this version, but has never known this type.
+    assert_eq!(
+        restore(&mut keyspace_of_level(6, CLOCK), "k", &template),
+        BAD_DATA
+    );
+    // The member of a set does not lose its expiry time.
+    let expiring = seal_payload(b"\x23earliest\x01\x01\x01m".to_vec(), Version::Common);
+    assert_eq!(
+        restore(&mut keyspace_at(CLOCK), "k", &unchecked(&expiring, 17)),
+        BAD_DATA
+    );
+}
+
 fn payload_of(kind: Kind, parts: &[Part<'_>]) -> Vec<u8> {
     let payload = payload_of_value(kind, Version::Common, |value| {
         parts.iter().try_for_each(|part| value.put(*part))

@@ -6,8 +6,8 @@ use kvorum_rdb::{Version, seal_payload};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
 
-use crate::dump::payloads;
-use crate::support::{keyspace_at, request, run, send, target, view_and_load};
+use crate::dump::{payloads, unchecked};
+use crate::support::{keyspace_at, keyspace_of_level, request, run, send, target, view_and_load};
 
 const COUNTING: &[u8] = b"#!lua name=counting\nlocal calls = 0
     redis.register_function('Count', function(keys, args)
@@ -175,6 +175,20 @@ fn libraries_come_and_go_in_the_payloads_of_redis() {
         let reply = change(&mut manager, &[b"RESTORE", &payload], false);
         assert!(reply.contains(error), "{reply}");
     }
+}
+
+#[test]
+fn libraries_in_a_newer_payload_need_the_seventh_level() {
+    let payload = unchecked(&payloads("redis-8.8")["functions"], 17);
+    let restore = |level| {
+        change(
+            &mut keyspace_of_level(level, 9),
+            &[b"RESTORE", &payload],
+            false,
+        )
+    };
+    assert!(restore(6).contains("version or checksum"));
+    assert_eq!(restore(7), "+OK");
 }
 
 #[test]

@@ -106,7 +106,8 @@ pub(super) struct Options {
     /// Keep existing keys and libraries unchanged
     #[arg(long)]
     skip: bool,
-    /// Succeed even if the source has data that kvorum does not support, such as time series
+    /// Succeed even if the source has data that kvorum does not support, such as time series. With
+    /// --follow, also go on after a key that cannot be copied again
     #[arg(long)]
     ignore_unsupported: bool,
     /// Succeed even if the cluster evicts keys during the import, as a full cache does

@@ -17,7 +17,7 @@ use crate::error::Result;
 use crate::import::Import;
 use crate::parts;
 use crate::plain::PlainType;
-use crate::report::name_in;
+use crate::report::{BLESSED, name_in};
 use crate::source::{GROUP_BYTES, KEYS_AT_ONCE, NO_END, Record};
 use crate::store::Cluster;
 use crate::streams::Making;
@@ -52,7 +52,7 @@ struct Large<'a> {
     kind: kvorum_rdb::Kind,
     end: i64,
     outline: Outline,
-    encoding: kvorum_rdb::Encoding,
+    encoding: &'a kvorum_rdb::Encoding,
     file: &'a Opened,
     offset: u64,
 }
@@ -162,7 +162,7 @@ impl<'a> Loader<'a> {
                 kind,
                 end,
                 outline,
-                encoding: key.encoding,
+                encoding: &key.encoding,
                 file,
                 offset,
             });
@@ -204,6 +204,9 @@ impl<'a> Loader<'a> {
         report.hashes_with_ends += u64::from(outline.first_end.is_some());
         if key.has_notes {
             report.leave_out(NOTES, name_in(key.database, name));
+        }
+        if key.is_blessed {
+            report.leave_out(BLESSED, name_in(key.database, name));
         }
         Some((database?, name))
     }

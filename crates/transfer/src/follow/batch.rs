@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::name::{name_of, parts_of};
+use kvorum_kv::limits::KEY_BYTES_MAX;
+use kvorum_rdb::{Kind, Part, open_payload, read_value};
 use kvorum_resp::ArgsBuf;
 
 use super::field_expiry::FieldExpiries;
@@ -11,7 +13,7 @@ use crate::error::{Error, Result, failed};
 use crate::file::known_database;
 use crate::logged::{self, is};
 use crate::progress::notice;
-use crate::report::name_in;
+use crate::report::{Named, name_in};
 use crate::store::parsed;
 use crate::streams::{Argv, args_from};
 use crate::target::is_too_long;
@@ -38,12 +40,17 @@ pub(super) struct Batch {
     commands: Vec<(usize, Argv, bool)>,
     /// The keys that may differ from the source, and that the importer has given up copying again.
     abandoned: BTreeSet<Vec<u8>>,
+    /// True if a key that cannot be copied again is abandoned. Otherwise it is `unrepaired`.
+    may_abandon: bool,
+    /// The keys that stop the import, each with its reason.
+    pub(super) unrepaired: Named,
 }
 
 impl Batch {
-    pub(super) fn new(tracker: Tracker) -> Self {
+    pub(super) fn new(tracker: Tracker, may_abandon: bool) -> Self {
         Self {
             tracker,
+            may_abandon,
             ..Self::default()
         }
     }
@@ -83,6 +90,10 @@ impl Batch {
             ([b"FLUSHDB", ..], Some(database)) => {
                 self.transaction.add(database, &command[..1]);
             }
+            // An unknown command without arguments may change any key.
+            ([_], Some(_)) => return reload(),
+            // This changes no value. The final comparison names the keys that it protects.
+            ([b"BLESS", ..], _) => {}
             ([b"FUNCTION", verb, rest @ ..], _) => self.definitions.push(match rest {
                 [.., source] if is(verb, &["LOAD"]) => {
                     args_from(&[b"FUNCTION", verb, b"REPLACE", source])
@@ -104,8 +115,8 @@ impl Batch {
                 )));
             }
             (_, Some(database)) => match logged::sets_of(command) {
-                Some(sets) => sets.iter().try_for_each(|set| self.write(database, set))?,
-                None => self.write(database, command)?,
+                Some(sets) => sets.iter().for_each(|set| self.write(database, set)),
+                None => self.write(database, command),
             },
         }
         Ok(())
@@ -113,6 +124,9 @@ impl Batch {
 
     /// Replaces a possibly wrong key with the source's DUMP `payload`. Deletes the key if that is `None`.
     pub(super) fn refresh(&mut self, name: Vec<u8>, payload: Option<&[u8]>, expiry: Option<i64>) {
+        if let Some(Err(why)) = payload.map(check_type) {
+            return self.abandon(&name, &why.to_string());
+        }
         let ((database, key), end) = (parts_of(&name), expiry.unwrap_or(0).to_string());
         let at = match payload {
             Some(payload) => self.transaction.add(
@@ -139,14 +153,19 @@ impl Batch {
         self.cuts.push((self.transaction.end(), advance));
     }
 
-    /// Gives up repairing a key that may differ from the source. The import's final comparison checks it.
+    /// Gives up repairing a key that may differ from the source. Unless that is allowed, the key stays stale,
+    /// so that the next importer tries again.
     pub(super) fn abandon(&mut self, name: &[u8], why: &str) {
+        let (database, key) = parts_of(name);
+        let key = name_in(database.into(), key);
+        if !self.may_abandon {
+            self.tracker.mark_stale(name);
+            return self.unrepaired.add(format!("{key}: {why}"));
+        }
         self.tracker.overwrite(name, None);
         if self.abandoned.insert(name.to_vec()) && self.abandoned.len() <= NAMED_MAX {
-            let (database, key) = parts_of(name);
             notice(&format!(
-                "warning: the key {} may differ from the source: {why}",
-                name_in(database.into(), key)
+                "warning: the key {key} may differ from the source: {why}"
             ));
         }
     }
@@ -170,11 +189,19 @@ impl Batch {
         }
     }
 
-    fn write(&mut self, database: u8, logged: &[&[u8]]) -> Result<()> {
-        for request in logged::translate(logged, 0)? {
-            self.queue(database, &request);
+    fn write(&mut self, database: u8, logged: &[&[u8]]) {
+        match logged::translate(logged, 0) {
+            Ok(requests) => (requests.iter()).for_each(|request| self.queue(database, request)),
+            Err(_) => self.skip(database, logged),
         }
-        Ok(())
+    }
+
+    /// Leaves out a command that kvorum does not understand, and copies every key that it may change again.
+    fn skip(&mut self, database: u8, command: &[&[u8]]) {
+        let keys = logged::lacked(command).map_or(&command[1..], |lacked| lacked.keys);
+        let keys = keys.iter().filter(|key| key.len() <= KEY_BYTES_MAX);
+        let names = keys.map(|key| name_of(database, key).into_owned());
+        self.distrust(&Vec::from_iter(names.chain(destination(command))));
     }
 
     fn queue(&mut self, database: u8, request: &ArgsBuf) {
@@ -186,12 +213,14 @@ impl Batch {
             .ok()
             .filter(|spec| spec.is_of_shards() && spec.may_be_queued())
         else {
-            self.distrust(&Vec::from_iter(command.get(1).map(|key| name(key))));
-            return;
+            return self.skip(database, &command);
         };
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
         self.track(&command, &names);
+        if names.iter().any(|name| self.abandoned.contains(name)) {
+            self.distrust(&names);
+        }
         // Forget the field TTLs of keys that cannot be repaired, or each expiry would start another repair.
         for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
             self.tracker.forget_field_expiries(name);
@@ -246,6 +275,18 @@ impl Batch {
     }
 }
 
+/// Fails if a DUMP payload has a type that kvorum lacks.
+fn check_type(payload: &[u8]) -> Result<()> {
+    let (encoding, value) = open_payload(payload)?;
+    match encoding.kind() {
+        None | Some(Kind::Set) => read_value(value, &encoding, |part| match part {
+            Part::Foreign(name) => Err(failed!("kvorum lacks the type {name}")),
+            _ => Ok(()),
+        }),
+        Some(_) => Ok(()),
+    }
+}
+
 /// Returns true if a command asks for a Bloom filter with an error rate over 0.25. kvorum lowers such a rate,
 /// as newer versions of RedisBloom do, while older ones keep it.
 fn has_capped_rate(command: &[&[u8]]) -> bool {
@@ -263,7 +304,7 @@ fn has_capped_rate(command: &[&[u8]]) -> bool {
 /// Returns the name of the key that MOVE or COPY creates in an explicitly named database.
 fn destination(command: &[&[u8]]) -> Option<Vec<u8>> {
     let (key, database) = match *command {
-        [b"MOVE", key, database] => (key, database),
+        [b"MOVE", key, database, ..] => (key, database),
         [b"COPY", _, key, ref options @ ..] => (
             key,
             options.windows(2).rfind(|pair| is(pair[0], &["DB"]))?[1],
@@ -303,6 +344,13 @@ mod tests {
             ),
             ("SET a 1 PXAT 100; MOVE a 2", "a, a (database 2)"),
             ("TS.ADD a 1 1", "a"),
+            ("LMOVEM a b LEFT RIGHT; SMOVE b c 1", "a, b, c"),
+            ("ZMOVE a b MIN", "a, b"),
+            ("BITROAROP AND a b c", "a"),
+            ("BLESS SET a NO-EVICT", ""),
+            ("MOVE a 2 REPLACE", "2, REPLACE, a, a (database 2)"),
+            ("UNHEARD a b c", "a, b, c"),
+            ("SET a b PXAT 9000 UNHEARD", "9000, PXAT, UNHEARD, a, b"),
             ("JSON.SET a $ 1", ""),
             ("BF.RESERVE a 0.25 9; BF.RESERVE b 0.3 9", "b"),
             (
@@ -321,8 +369,22 @@ mod tests {
     }
 
     #[test]
+    fn a_key_stays_stale_if_the_cluster_refuses_its_copy() {
+        let (mut batch, name) = (Batch::default(), name_of(0, b"k").into_owned());
+        batch.refresh(name.clone(), Some(b"\0\x01v\x51\0\0\0\0\0\0\0\0\0"), None);
+        assert!(batch.unrepaired.is_empty());
+        let index = batch.commands[0].0;
+        batch.settle(vec![(index, "ERR Bad data format".into())], 5000);
+        assert_eq!(
+            batch.unrepaired.first().expect("a key"),
+            "k: ERR Bad data format"
+        );
+        assert_eq!(batch.tracker.changes(5000), [vec![name], vec![]]);
+    }
+
+    #[test]
     fn expired_fields_do_not_make_an_abandoned_hash_stale() {
-        let mut batch = Batch::default();
+        let mut batch = Batch::new(Tracker::default(), true);
         batch.abandon(&name_of(0, b"h"), "it is too large");
         for line in ["HPEXPIREAT h 100 FIELDS 1 f", "HPEXPIREAT h 200 FIELDS 1 g"] {
             let command = Vec::from_iter(line.split(' ').map(str::as_bytes));

@@ -35,7 +35,7 @@ impl FieldExpiries {
         let (encoding, value) = open_payload(payload).ok()?;
         let mut all = None;
         if encoding.kind() == Some(Kind::Hash) {
-            read_value::<kvorum_rdb::Error>(value, encoding, |part| {
+            read_value::<kvorum_rdb::Error>(value, &encoding, |part| {
                 all = all
                     .into_iter()
                     .chain(Self::of_part(part))

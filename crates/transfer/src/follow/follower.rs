@@ -8,13 +8,13 @@ use kvorum_base::name::{DATABASES, name_of};
 use kvorum_client::Request;
 use kvorum_resp::answer::Elements;
 
-use super::Status;
 use super::batch::Batch;
 use super::commit::Committer;
 use super::feed::Feed;
 use super::field_expiry::FieldExpiries;
 use super::position::Ledger;
 use super::stale::Tracker;
+use super::{FollowOptions, Status, stopped};
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 use crate::source::NO_KEY;
@@ -56,15 +56,18 @@ impl<'a, 'c> Follower<'a, 'c> {
     pub(super) fn new(
         cluster: &'a mut Cluster<'c>,
         ledger: &'a mut Ledger,
-        source: &'a str,
+        order: &'a FollowOptions,
         feeds: Vec<Feed>,
         tracker: Tracker,
         knowledge: Knowledge,
     ) -> Self {
-        let (batch, now) = (Batch::new(tracker), Instant::now());
+        let (batch, now) = (
+            Batch::new(tracker, order.ignore_unsupported),
+            Instant::now(),
+        );
         Self {
             cluster,
-            committer: Committer::new(ledger, source),
+            committer: Committer::new(ledger, &order.from.server),
             feeds,
             batch,
             knowledge,
@@ -88,6 +91,13 @@ impl<'a, 'c> Follower<'a, 'c> {
             .commit(self.cluster, &mut self.batch, positions)?;
         for feed in &mut self.feeds {
             self.cluster.runtime.block_on(feed.poll(&mut self.batch))?;
+        }
+        if !self.batch.unrepaired.is_empty() {
+            // Store these keys as stale. The commit of a failed repair has taken its key off that list.
+            self.committer
+                .commit(self.cluster, &mut self.batch, positions)?;
+            let keys = self.batch.unrepaired.listed("keys cannot be copied again");
+            return Err(stopped(&keys.to_string()));
         }
         self.tidy();
         let lags: Option<Vec<_>> = self.feeds.iter().map(Feed::lag).collect();

@@ -12,7 +12,9 @@
 //! Where the stream is not enough there are two repairs. A single key is copied again (`stale`). For anything
 //! larger, such as SWAPDB or a lost backlog, the importer starts over with a snapshot (`start`).
 //!
-//! That would erase clients' writes, so the cluster refuses them until the import has ended (`guard`).
+//! What neither can mend stops the import, unless the operator has allowed it to go on.
+//!
+//! A new snapshot would erase clients' writes, so the cluster refuses them until the import has ended (`guard`).
 //!
 //! Keys get their true expiry times immediately. Postponing these until the end would need no repairs, but a
 //! cluster whose importer was merely stopped would keep its keys for ever.
@@ -43,7 +45,7 @@ pub use self::guard::detach;
 use self::position::{Ledger, POSITION_KEY};
 use self::upstream::Upstream;
 use crate::address::Address;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, failed};
 use crate::import::Options;
 use crate::live;
 use crate::progress::notice;
@@ -54,6 +56,9 @@ use crate::topology::Connector;
 
 /// The pause before the importer restarts after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The import stops once so many snapshots in a row have broken off, since each makes the source fork.
+const BROKEN_SNAPSHOTS_MAX: u32 = 3;
 
 const STILL_WRITTEN: &str =
     "clients still write to the source. Stop them, and run the command again";
@@ -67,7 +72,7 @@ pub struct FollowOptions {
     pub options: Options,
     /// True to catch up, compare both sides, and end the migration if they are equal.
     pub finish: bool,
-    /// True if data that kvorum does not support does not count as a difference.
+    /// True if data that kvorum does not support neither stops the import nor counts as a difference.
     pub ignore_unsupported: bool,
 }
 
@@ -125,9 +130,10 @@ fn keep_following(
     if ledger.current.is_some() {
         guard::refuse_writes(runtime, connector)?;
     }
+    let mut broken_snapshots = 0;
     loop {
         let may_resume = ledger.current != dead_end;
-        match follow(
+        let ended = follow(
             cluster,
             connector,
             &mut ledger,
@@ -135,7 +141,17 @@ fn keep_following(
             &upstreams,
             may_resume,
             tell,
-        ) {
+        );
+        broken_snapshots = match ended {
+            Err(Error::BrokenSnapshot(_)) => broken_snapshots + 1,
+            _ => 0,
+        };
+        match ended {
+            Err(error) if broken_snapshots == BROKEN_SNAPSHOTS_MAX => {
+                return Err(failed!(
+                    "{error}. That happened {broken_snapshots} times in a row: the source's log tells why"
+                ));
+            }
             Err(Error::NeedsSnapshot(why)) => {
                 notice(&format!("{why}: starting over with a new snapshot"));
                 dead_end.clone_from(&ledger.current);
@@ -149,6 +165,14 @@ fn keep_following(
             .block_on(upstreams[0].all_now())
             .unwrap_or(upstreams);
     }
+}
+
+/// Returns the error for data that cannot be followed. `what` names it, in whole lines.
+fn stopped(what: &str) -> Error {
+    failed!(
+        "the import has stopped:\n{what}Change that at the source and run the command again, or add \
+         --ignore-unsupported to go on regardless. 'ctl import --detach' ends the import"
+    )
 }
 
 fn follow(
@@ -170,14 +194,7 @@ fn follow(
             Knowledge::All,
         ),
     };
-    let mut follower = Follower::new(
-        cluster,
-        ledger,
-        &order.from.server,
-        feeds,
-        tracker,
-        knowledge,
-    );
+    let mut follower = Follower::new(cluster, ledger, order, feeds, tracker, knowledge);
     if order.finish {
         return finish(follower, order, tell);
     }

@@ -101,8 +101,9 @@ impl Thread {
     async fn connect(&mut self) -> Result<(Link, Option<Snapshot>)> {
         let mut link = self.upstream.link().await?;
         link.set_timeout(SILENCE_MAX);
-        // Claim to be Valkey 9, or it sends no TTLs of hash fields. Ignore the reply: Redis refuses this.
-        send(&mut link, "REPLCONF version 9.0.0").await?;
+        // Claim the highest version: Valkey breaks off a snapshot at the first key that it deems too new for
+        // its replica. Ignore the reply: Redis refuses this.
+        send(&mut link, "REPLCONF version 255.255.255").await?;
         line(&mut link).await?;
         command(&mut link, "REPLCONF capa eof capa psync2").await?;
         let id = self.receiver.shared().id.clone();
@@ -121,7 +122,11 @@ impl Thread {
             (["+FULLRESYNC", id, offset], None) => {
                 let offset = offset.parse().map_err(|_| Error::Protocol)?;
                 self.received = Some(offset);
-                (*id, Some((download(&mut link).await?, offset)))
+                let file = download(&mut link).await.map_err(|error| match error {
+                    Error::Source(error) => Error::BrokenSnapshot(error),
+                    error => error,
+                });
+                (*id, Some((file?, offset)))
             }
             _ => return Err(Error::Protocol),
         };

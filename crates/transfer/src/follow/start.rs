@@ -6,7 +6,6 @@ use kvorum_base::name::{DATABASES, name_of};
 use kvorum_base::words::counted;
 use kvorum_client::{Request, Runtime};
 
-use super::FollowOptions;
 use super::feed::Feed;
 use super::field_expiry::FieldExpiries;
 use super::guard::refuse_writes;
@@ -14,6 +13,7 @@ use super::position::{Checkpoint, Ledger, Position, STALE_KEY};
 use super::psync::Receiver;
 use super::stale::Tracker;
 use super::upstream::{Upstream, slots_moved};
+use super::{FollowOptions, stopped};
 use crate::error::{Error, Result, failed};
 use crate::extra;
 use crate::file::load::Loader;
@@ -125,9 +125,13 @@ pub(super) fn load(
     runtime.block_on(import.copy_indexes(&indexes, false))?;
     import.progress = Progress::new("copied", Some(keys));
     let tracker = copy(runtime, &mut import, &files, || ledger.check(cluster))?;
+    import.report.seconds = began.elapsed().as_secs_f64();
+    // Stop before the positions are stored, or the next importer would resume and know nothing of this.
+    if !order.ignore_unsupported && import.report.complaint(false, false).is_some() {
+        return Err(stopped(&import.report.to_string()));
+    }
     let checkpoint = Checkpoint::new(source, positions, tracker.has_seen_field_expiries());
     ledger.commit(cluster, &Transaction::default(), Some(&checkpoint))?;
-    import.report.seconds = began.elapsed().as_secs_f64();
     notice(import.report.to_string().trim_end());
     Ok((feeds, tracker))
 }

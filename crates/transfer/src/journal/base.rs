@@ -73,7 +73,7 @@ fn put_key(
         if kind == Kind::Stream {
             read_value(
                 file.rest(reader.offset()),
-                stored.encoding,
+                &stored.encoding,
                 outline.visitor(),
             )?;
         }

@@ -155,7 +155,7 @@ pub(super) fn load_library(connection: &mut Connection, number: i64) {
     loaded.expect("loaded");
 }
 
-fn commands(lines: &[&str]) -> Vec<u8> {
+pub(super) fn commands(lines: &[&str]) -> Vec<u8> {
     lines
         .iter()
         .flat_map(|line| request(&line.split(' ').collect::<Vec<_>>()))
@@ -446,7 +446,7 @@ fn a_bad_file_is_explained_and_changes_nothing() {
         ),
         ("a.rdb", b"\x1f\x8b\x08", "compressed with gzip"),
         ("a.rdb", b"key,value\n", "no RDB or AOF file"),
-        ("a.rdb", b"REDIS0099\xff", "version 99"),
+        ("a.rdb", b"REDIS0099\x63\x01k", "type 99 of the key k"),
         (
             "a.aof",
             &commands(&["SET a 1", "MULTI", "SET b 1"]),

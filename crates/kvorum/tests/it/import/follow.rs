@@ -67,7 +67,7 @@ impl Importer {
     }
 
     /// Kills it, and starts it again after `meanwhile`.
-    fn restart(self, meanwhile: impl FnOnce()) -> Self {
+    pub(super) fn restart(self, meanwhile: impl FnOnce()) -> Self {
         drop(self.running);
         meanwhile();
         Self::spawn(self.arguments, self.log)
@@ -101,7 +101,7 @@ impl Importer {
         self.wait_for_lines("lag 0\n");
     }
 
-    fn assert_ends_with(&mut self, text: &str) {
+    pub(super) fn assert_ends_with(&mut self, text: &str) {
         let status = wait_for("its end", || {
             self.running.child.try_wait().expect("a status")
         });
@@ -112,7 +112,7 @@ impl Importer {
         );
     }
 
-    fn with<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
+    pub(super) fn with<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
         self.arguments
             .iter()
             .map(String::as_str)

@@ -12,6 +12,7 @@ mod follow;
 pub(crate) mod journal;
 mod large_values;
 mod modules;
+mod newer;
 mod odd;
 mod replicas;
 mod sources;

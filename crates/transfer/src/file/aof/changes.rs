@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_kv::command::table;
 use kvorum_rdb::aof::{Command, Commands};
 use kvorum_resp::ArgsBuf;
 
-use crate::error::{Result, failed};
+use crate::error::{Error, Result, failed};
 use crate::file::builder::text;
 use crate::file::open::Opened;
-use crate::logged::{is, sets_of};
+use crate::logged::{check_options, is, lacked, sets_of};
 use crate::progress::Progress;
 use crate::report::name_of;
 use crate::store::parsed;
@@ -18,6 +19,9 @@ use crate::streams::{Argv, args_from};
 
 /// The advice for every command that cannot be replayed.
 pub(super) const ADVICE: &str = "import an RDB file of the same server (SAVE) instead";
+
+/// The most arguments that are shown of a command that cannot be replayed.
+const SHOWN_MAX: usize = 100;
 
 pub(super) enum Change {
     Write(Write),
@@ -188,11 +192,17 @@ impl Reading<'_> {
                     self.write(&set, false)?;
                 }
             }
-            [b"MOVE", key, database] => self.write(
-                &[b"MOVE", key, &text(&self.swaps.original(number(database)?))],
-                false,
-            )?,
+            [b"MOVE", key, database, ref options @ ..] => {
+                check_options(options, &["REPLACE"], &[]).map_err(|_| unknown(&all))?;
+                // Clear the destination, as Valkey's REPLACE does.
+                let (from, to) = (self.selected, number(database)?);
+                self.selected = to;
+                self.write(&[b"DEL", key], false)?;
+                self.selected = from;
+                self.write(&[b"MOVE", key, &text(&self.swaps.original(to))], false)?;
+            }
             [b"COPY", from, to, ref options @ ..] => {
+                check_options(options, &["REPLACE"], &["DB"]).map_err(|_| unknown(&all))?;
                 let named = options.windows(2).rfind(|pair| is(pair[0], &["DB"]));
                 let database = named.map_or(Ok(self.selected), |pair| number(pair[1]))?;
                 self.write(
@@ -218,10 +228,16 @@ impl Reading<'_> {
         let args = request.as_args();
         let found = kvorum_kv::find(args)
             .map(|spec| kvorum_kv::keys_of(spec, args).map(<[u8]>::to_vec).collect());
-        let keys = found
-            .ok()
-            .filter(|keys: &Argv| !keys.is_empty())
-            .unwrap_or_else(|| args_from(&all[1..2]));
+        let keys = match (
+            found.ok().filter(|keys: &Argv| !keys.is_empty()),
+            lacked(all),
+        ) {
+            (Some(keys), _) => keys,
+            (None, Some(lacked)) => args_from(lacked.keys),
+            // A known command that was cut may have too few arguments left.
+            (None, None) if is_cut && table::lookup(all[0]).is_some() => args_from(&all[1..2]),
+            (None, None) => return Err(unknown(all)),
+        };
         self.progress.add(1, args.payload_bytes() as u64);
         (self.take)(Change::Write(Write {
             database: self.swaps.original(self.selected),
@@ -230,4 +246,18 @@ impl Reading<'_> {
             is_cut,
         }))
     }
+}
+
+/// Returns the error for a command of which kvorum cannot even tell the keys.
+fn unknown(args: &[&[u8]]) -> Error {
+    let mut shown = Vec::from_iter(args[1..].iter().take(SHOWN_MAX).map(|arg| name_of(arg)));
+    if args.len() - 1 > SHOWN_MAX {
+        shown.push(format!("and {} more", args.len() - 1 - SHOWN_MAX));
+    }
+    failed!(
+        "kvorum does not understand a command {} in this file, which may change any key among its arguments \
+         ({}): {ADVICE}",
+        name_of(args[0]),
+        shown.join(", ")
+    )
 }

@@ -23,7 +23,7 @@ use crate::file::{Loss, NOTES, known_database, matches};
 use crate::import::TOO_LONG;
 use crate::logged;
 use crate::parts::Visit;
-use crate::report::{Report, name_in, name_of};
+use crate::report::{BLESSED, Report, name_in, name_of};
 use crate::store::{Store, each_page, number, parsed};
 use crate::streams::Argv;
 use crate::target::is_too_long;
@@ -64,11 +64,13 @@ impl Replay {
     pub(super) fn take<R: BufRead>(&mut self, key: &Key, name: &[u8], value: impl Fn() -> R) {
         match self
             .select(key.database)
-            .and_then(|()| self.restore(name, key.end, key.encoding, value))
+            .and_then(|()| self.restore(name, key.end, &key.encoding, value))
         {
             Err(loss) => self.lose(key.database, name, loss),
-            Ok(()) if key.has_notes => self.lack(name, NOTES),
-            Ok(()) => {}
+            Ok(()) => {
+                self.set_lack(name, NOTES, key.has_notes);
+                self.set_lack(name, BLESSED, key.is_blessed);
+            }
         }
     }
 
@@ -116,6 +118,13 @@ impl Replay {
             [b"COPY", .., database] => parsed(database).unwrap_or(write.database),
             _ => write.database,
         };
+        if let [b"MOVE", key, database] = args[..] {
+            self.lose(
+                parsed(database).unwrap_or(write.database),
+                key,
+                loss.clone(),
+            );
+        }
         harmed
             .iter()
             .for_each(|key| self.lose(database, key, loss.clone()));
@@ -168,8 +177,12 @@ impl Replay {
         self.lost.insert((database, key.to_vec()), loss);
     }
 
-    fn lack(&mut self, key: &[u8], what: &'static str) {
-        self.lacking.insert((self.database, key.to_vec(), what));
+    fn set_lack(&mut self, key: &[u8], what: &'static str, is_lacking: bool) {
+        let lack = (self.database, key.to_vec(), what);
+        match is_lacking {
+            true => self.lacking.insert(lack),
+            false => self.lacking.remove(&lack),
+        };
     }
 
     fn apply(&mut self, args: &[&[u8]]) -> Result<(), Loss> {
@@ -186,19 +199,20 @@ impl Replay {
             return self.restore(
                 key,
                 logged::expiry_of_restore(life, options)?,
-                encoding,
+                &encoding,
                 || value,
             );
         }
+        if let [b"BLESS", verb, key, ..] = *args {
+            self.set_lack(key, BLESSED, !logged::is(verb, &["CLEAR"]));
+            return Ok(());
+        }
         self.translate(args).map_err(|error| {
             let name = name_of(args[0]);
-            match error.is_reply("ERR unknown command") {
-                // The key does not exist yet, so the unknown command creates it: report an unsupported type.
-                true if self.reply(&[b"EXISTS", args[1]]) == b":0\r\n" => {
-                    Loss::Type(format!("\"made by {name}\""))
-                }
-                true => Loss::Refused(format!("kvorum cannot replay {name}: {ADVICE}")),
-                false => Loss::Refused(format!("kvorum cannot replay {name} ({error}): {ADVICE}")),
+            match logged::lacked(args).map(|lacked| lacked.type_name) {
+                Some(Some(type_name)) => Loss::Type(type_name),
+                Some(None) => Loss::Refused(format!("kvorum cannot replay {name}: {ADVICE}")),
+                None => Loss::Refused(format!("kvorum cannot replay {name} ({error}): {ADVICE}")),
             }
         })
     }
@@ -214,7 +228,7 @@ impl Replay {
         &mut self,
         key: &[u8],
         end: Option<i64>,
-        encoding: Encoding,
+        encoding: &Encoding,
         value: impl Fn() -> R,
     ) -> Result<(), Loss> {
         let mut outline = Outline::new(encoding.kind(), i64::MIN);

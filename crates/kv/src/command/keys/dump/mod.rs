@@ -12,7 +12,9 @@ use std::borrow::Cow;
 use kvorum_base::UnixMillis;
 use kvorum_base::cursor::Reader;
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{Fresh, KeyAccess, LEVEL_MAX, Lifetime, Limit, Located, Rule, ValueRef};
+use kvorum_keyspace::{
+    Feature, Fresh, KeyAccess, LEVEL_MAX, Lifetime, Limit, Located, Rule, ValueRef,
+};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -60,6 +62,14 @@ enum Restored<'a> {
     String(Cow<'a, [u8]>),
     /// A collection, with its elements in the encoding of the keyspace's tree leaves.
     Collection(Kind, Vec<u8>),
+}
+
+/// Returns true if a feature level accepts the version and the checksum of a payload of Redis.
+pub(crate) fn is_payload_at(level: u32, payload: &[u8]) -> bool {
+    match Feature::NewerPayloads.is_on_at(level) {
+        true => kvorum_rdb::is_payload(payload),
+        false => kvorum_rdb::is_early_payload(payload),
+    }
 }
 
 /// Returns the size limit for a DUMP or RESTORE value, or `None` if the request was aborted. The limit
@@ -129,7 +139,7 @@ fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     let mut head = vec![flags, 0];
     let (payload, takes_redis) = (args.get(3), out.follows(Rule::PayloadsOfRedis));
     let checked = parse_expiry(args.get(2), is_absolute).and_then(|expiry| {
-        if takes_redis && kvorum_rdb::is_payload(payload) {
+        if takes_redis && is_payload_at(out.level(), payload) {
             head[0] |= restore::OF_REDIS;
             return Ok((expiry, (0, payload)));
         }
@@ -245,9 +255,9 @@ fn put(keyspace: &mut KeyAccess, at: Located<'_>, value: Restored<'_>, lifetime:
 /// Fuzz target: panics unless the input is refused, or makes a valid value that survives DUMP and RESTORE.
 pub fn fuzz(data: &[u8]) {
     first::fuzz(data);
-    // A fuzzer cannot guess a checksum, so append the right one.
-    for version in [kvorum_rdb::Version::Redis74, kvorum_rdb::Version::Valkey9] {
-        if let Some(once) = restored_and_dumped(&kvorum_rdb::seal_payload(data.to_vec(), version)) {
+    // Append the newest version of Redis and of Valkey, and no checksum.
+    for version in [17, 81] {
+        if let Some(once) = restored_and_dumped(&[data, &[version], &[0; 9]].concat()) {
             assert_eq!(restored_and_dumped(&once).as_ref(), Some(&once));
         }
     }

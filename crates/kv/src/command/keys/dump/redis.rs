@@ -7,7 +7,7 @@
 use std::io;
 
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{KeyAccess, Rule, ValueRef};
+use kvorum_keyspace::{Feature, KeyAccess, Rule, ValueRef};
 use kvorum_rdb::{self as rdb, Part, Version};
 
 use super::Restored;
@@ -104,6 +104,10 @@ pub(super) fn restored(
 ) -> Option<Restored<'static>> {
     let meter = keyspace.meter();
     meter.on_bytes(4 * payload.len());
+    // The proposer of a client's RESTORE accepts payloads whatever the level is.
+    if !keyspace.has_feature(Feature::NewerPayloads) && !rdb::is_early_payload(payload) {
+        return None;
+    }
     let (encoding, value) = rdb::open_payload(payload).ok()?;
     let kind = encoding.kind()?;
     let value_type = ValueType::of_rdb(kind)
@@ -114,7 +118,7 @@ pub(super) fn restored(
             |part: Part<'_>| size.admits(part, bytes_max).then(|| sink(part))?,
             false,
         );
-        let read = rdb::read_value_within(value, encoding, &mut allowance, |part| {
+        let read = rdb::read_value_within(value, &encoding, &mut allowance, |part| {
             let taken = match keyspace.follows(Rule::CommandsOf88) {
                 true => take(part),
                 false => take_simplified(part, &mut has_nameless, &mut take),

@@ -26,7 +26,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::command::compound::speculation::{Reader, Stop};
 use crate::command::cost::void;
-use crate::command::keys::dump::NO_PAYLOAD;
+use crate::command::keys::dump::{NO_PAYLOAD, is_payload_at};
 use crate::command::scripting::script::library::{self, FLAGS, Function};
 use crate::command::scripting::script::{self, Access, ScriptRequest};
 use crate::command::scripting::scripts::{
@@ -209,7 +209,7 @@ fn texts_in(keyspace: &Keyspace, payload: &[u8]) -> Result<Vec<Vec<u8>>, Vec<u8>
     // Charge for the worst case: a library per two payload bytes, decompressing to the size limit.
     keyspace.meter().on_elements(payload.len() as u64 / 2);
     keyspace.meter().on_bytes(CATALOG_BYTES_MAX);
-    if !kvorum_rdb::is_payload(payload) {
+    if !is_payload_at(keyspace.level(), payload) {
         return Err(NO_PAYLOAD.into());
     }
     kvorum_rdb::libraries_in(payload, CATALOG_BYTES_MAX as u64).map_err(|error| match error {
