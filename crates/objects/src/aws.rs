@@ -1,7 +1,7 @@
 //! The S3 credentials: the variables that `object_store` knows, and those of the AWS tools that it does not.
 //!
-//! As in those tools, a variable wins over the profile that `AWS_PROFILE` names, or else over `[default]`. The
-//! [options](crate::url) of a URL and the profile that they name win over both, since the variables are
+//! As in those tools, a variable wins over the profile that `AWS_PROFILE` names, or else over `[default]`.
+//! The [options](crate::url) of a URL and the profile that they name win over both, since the variables are
 //! those of all buckets.
 
 use std::collections::BTreeMap;

@@ -7,8 +7,8 @@
 //!   [`open_payload`] finds the value in a payload of DUMP, and [`payload_of_value`] makes one.
 //! - [`aof`] reads manifests and commands.
 //!
-//! A version only selects the meaning of the type bytes: that of Redis below 80, and that of Valkey from there
-//! on. A newer version is read as far as its types are known.
+//! A version only selects the meaning of the type bytes: that of Redis below 80, and that of Valkey from
+//! there on. A newer version is read as far as its types are known.
 //!
 //! Replicas read payloads in apply. So a change to the input that the codec accepts, or to the parts that it
 //! returns, needs a new level.

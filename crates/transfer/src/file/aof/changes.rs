@@ -194,12 +194,7 @@ impl Reading<'_> {
             }
             [b"MOVE", key, database, ref options @ ..] => {
                 check_options(options, &["REPLACE"], &[]).map_err(|_| unknown(&all))?;
-                // Clear the destination, as Valkey's REPLACE does.
-                let (from, to) = (self.selected, number(database)?);
-                self.selected = to;
-                self.write(&[b"DEL", key], false)?;
-                self.selected = from;
-                self.write(&[b"MOVE", key, &text(&self.swaps.original(to))], false)?;
+                self.move_key(key, number(database)?)?;
             }
             [b"COPY", from, to, ref options @ ..] => {
                 check_options(options, &["REPLACE"], &["DB"]).map_err(|_| unknown(&all))?;
@@ -221,6 +216,14 @@ impl Reading<'_> {
             _ => return Err(unusable()),
         }
         Ok(())
+    }
+
+    /// Clears the destination first, as Valkey's `MOVE ... REPLACE` does.
+    fn move_key(&mut self, key: &[u8], to: u64) -> Result<()> {
+        let from = std::mem::replace(&mut self.selected, to);
+        self.write(&[b"DEL", key], false)?;
+        self.selected = from;
+        self.write(&[b"MOVE", key, &text(&self.swaps.original(to))], false)
     }
 
     fn write(&mut self, all: &[&[u8]], is_cut: bool) -> Result<()> {
