@@ -5,7 +5,7 @@
 //! | [`live`], [`mod@file`] | copy a running Redis, or its RDB and AOF files |
 //! | [`survey`] | report beforehand which of its data kvorum would refuse |
 //! | [`follow`] | replicate a running Redis until the cut-over |
-//! | [`import`], `extra`, `logged` | the steps that imports share |
+//! | [`import`], `extra`, `logged`, `setup` | the steps that imports share |
 //! | [`export`], [`backup`] | write RDB files of one moment; keep and restore backups |
 //! | [`journal`] | the changes between marks: producer, restore to a second, feed |
 //! | [`standby`], [`serve`] | keep another cluster or a Redis up to date with those changes |
@@ -42,6 +42,7 @@ mod pool;
 pub mod progress;
 mod report;
 pub mod serve;
+mod setup;
 mod source;
 pub mod standby;
 mod store;

@@ -13,11 +13,13 @@ use crate::address::Address;
 use crate::error::{Result, failed};
 use crate::extra;
 use crate::file::known_database;
+use crate::file::load::Loader;
 use crate::import::{Import, Options};
 use crate::indexes::Indexes;
 use crate::libraries::Libraries;
 use crate::progress::Progress;
 use crate::report::Report;
+use crate::setup::Setup;
 use crate::source::Source;
 use crate::store::Cluster;
 use crate::target::Target;
@@ -46,16 +48,25 @@ struct Live<'a> {
     import: Import,
 }
 
-/// Copies the keys of a running server, and compares them.
+/// Copies the keys of a running server, and compares them. Then copies its users and settings.
 pub fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     let runtime = &Runtime::new()?;
     let mut live = runtime.block_on(Live::connect(runtime, from, tls, options))?;
     if options.prune {
         live.check_prune()?;
     }
+    // A user that is limited to one application may be unable to tell.
+    let was_empty = Loader::new(runtime, &mut live.import)
+        .is_target_empty()
+        .unwrap_or(false);
     runtime.block_on(live.copy())?;
     if options.replace {
         live.find_extra(options.prune)?;
+    }
+    let Import { target, report, .. } = &mut live.import;
+    if let Some(source) = live.sources.first_mut() {
+        let setup = runtime.block_on(Setup::read(source, report))?;
+        runtime.block_on(setup.copy(target, was_empty, report))?;
     }
     Ok(live.import.report)
 }

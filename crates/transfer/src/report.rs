@@ -66,6 +66,11 @@ pub struct Report {
     pub(crate) same: u64,
     pub(crate) libraries: u64,
     pub(crate) indexes: u64,
+    /// The users and settings that were added or changed.
+    pub(crate) users: u64,
+    pub(crate) settings: u64,
+    /// The commands that would copy the other users and settings, and comments that begin with `#`.
+    pub(crate) to_do: Vec<String>,
     pub(crate) seconds: f64,
     /// Keys that the target already had with other values, and that were left unchanged.
     pub(crate) kept: BTreeSet<String>,
@@ -248,6 +253,13 @@ impl fmt::Display for Report {
                 counted(self.libraries, "libraries")
             )?;
         }
+        if self.users + self.settings > 0 {
+            let (users, settings) = (
+                counted(self.users, "users"),
+                counted(self.settings, "settings"),
+            );
+            writeln!(f, "copied {users} and {settings}")?;
+        }
         if self.same > 0 {
             writeln!(f, "{} the same already", counted(self.same, "keys were"))?;
         }
@@ -264,7 +276,16 @@ impl fmt::Display for Report {
             };
             writeln!(f, "compared {}{all}", counted(compared, "keys"))?;
         }
-        self.write_lists(f)
+        self.write_lists(f)?;
+        if !self.to_do.is_empty() {
+            writeln!(
+                f,
+                "the application may also need these changes, which affect all clients of the cluster:"
+            )?;
+        }
+        self.to_do
+            .iter()
+            .try_for_each(|line| writeln!(f, "  {line}"))
     }
 }
 

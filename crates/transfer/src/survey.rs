@@ -20,6 +20,7 @@ use crate::indexes::Indexes;
 use crate::plain::elements_of;
 use crate::progress::Progress;
 use crate::report::{Named, Report, name_of};
+use crate::setup::Setup;
 use crate::source::{Head, Load, Reader, Source};
 use crate::units::amount;
 
@@ -36,8 +37,10 @@ pub struct Survey {
     commands: BTreeMap<String, u64>,
     /// The called commands that kvorum lacks, each with the reason.
     refused_commands: BTreeMap<String, &'static str>,
-    /// Keys and indexes, by what is wrong with them.
+    /// Keys, indexes, users and settings, by what is wrong with them.
     refused: BTreeMap<String, Named>,
+    /// The users and settings that the source does not tell.
+    to_do: Vec<String>,
 }
 
 /// Reads all databases of a server, or of all primaries of its cluster.
@@ -48,13 +51,16 @@ pub fn of_server(from: &Address, tls: &Tls, pattern: Option<&str>) -> Result<Sur
         Progress::new("checked", None),
     );
     let done: Result<()> = Runtime::new()?.block_on(async {
-        for source in &mut Source::all(from, tls).await? {
+        for (at, source) in Source::all(from, tls).await?.iter_mut().enumerate() {
             survey.add_commands(&String::from_utf8_lossy(
                 &source.query(&[b"INFO", b"commandstats"]).await?,
             ));
             // Reading must not change which keys the server evicts next. Old servers lack this command.
             source.reply_to(&[b"CLIENT", b"NO-TOUCH", b"ON"]).await?;
             Indexes::default().add(source, &mut report).await?;
+            if at == 0 {
+                Setup::read(source, &mut report).await?;
+            }
             for database in [
                 vec![from.database.unwrap_or(0)],
                 source.facts().await?.other_databases,
@@ -71,7 +77,7 @@ pub fn of_server(from: &Address, tls: &Tls, pattern: Option<&str>) -> Result<Sur
         Ok(())
     });
     progress.end();
-    survey.keys = progress.keys;
+    (survey.keys, survey.to_do) = (progress.keys, report.to_do);
     survey.refused.extend(
         report
             .left_out
@@ -211,6 +217,9 @@ impl fmt::Display for Survey {
                 counted(self.commands[name], "calls")
             )?;
         }
+        self.to_do
+            .iter()
+            .try_for_each(|line| writeln!(f, "{line}"))?;
         self.refused
             .iter()
             .try_for_each(|(what, named)| write!(f, "{}", named.listed(what)))

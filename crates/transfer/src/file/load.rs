@@ -76,7 +76,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    pub(super) fn is_target_empty(&mut self) -> Result<bool> {
+    pub(crate) fn is_target_empty(&mut self) -> Result<bool> {
         for database in 0..DATABASES {
             self.import.target.select(database);
             if self.cluster().count()? > 0 {

@@ -17,6 +17,8 @@ use super::stale::Tracker;
 use super::{FollowOptions, Status, stopped};
 use crate::error::{Error, Result};
 use crate::progress::Progress;
+use crate::report::Report;
+use crate::setup::Setup;
 use crate::source::NO_KEY;
 use crate::store::{Cluster, Store, each_page};
 use crate::units::now_ms;
@@ -122,7 +124,15 @@ impl<'a, 'c> Follower<'a, 'c> {
             .flatten()
     }
 
-    pub(super) fn end(self) -> Result<()> {
+    pub(super) fn read_setup(&self, report: &mut Report) -> Result<Setup> {
+        let runtime = self.cluster.runtime;
+        let mut source = runtime.block_on(self.feeds[0].upstream.source())?;
+        runtime.block_on(Setup::read(&mut source, report))
+    }
+
+    /// Copies the source's users and settings into the cluster, which has no other keys, and ends the import.
+    pub(super) fn end(self, setup: &Setup, report: &mut Report) -> Result<()> {
+        (self.cluster.runtime).block_on(setup.copy(self.cluster.target, true, report))?;
         self.committer.end(self.cluster)
     }
 

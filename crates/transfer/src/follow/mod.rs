@@ -14,7 +14,7 @@
 //!
 //! What neither can mend stops the import, unless the operator has allowed it to go on.
 //!
-//! A new snapshot would erase clients' writes, so the cluster refuses them until the import has ended (`guard`).
+//! A new snapshot would erase clients' writes, so the cluster refuses them until the import ends (`guard`).
 //!
 //! Keys get their true expiry times immediately. Postponing these until the end would need no repairs, but a
 //! cluster whose importer was merely stopped would keep its keys for ever.
@@ -228,13 +228,14 @@ fn finish(
     // Catch up with the source twice, to detect clients that still write before the long comparison starts.
     catch_up()?;
     catch_up()?;
-    let report = match order.options.no_verify {
+    let mut report = match order.options.no_verify {
         true => Report::of_comparison(),
         false => live::compare(&order.from, &order.tls, &order.options)?,
     };
     catch_up()?;
+    let setup = follower.read_setup(&mut report)?;
     if report.complaint(false, order.ignore_unsupported).is_none() {
-        follower.end()?;
+        follower.end(&setup, &mut report)?;
     }
     Ok(report)
 }

@@ -15,6 +15,7 @@ mod modules;
 mod newer;
 mod odd;
 mod replicas;
+mod setup;
 mod sources;
 mod standby;
 mod streams;
