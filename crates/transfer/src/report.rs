@@ -16,6 +16,9 @@ const KEPT_NAMES_MAX: usize = 1000;
 /// The maximum bytes of a key that are shown.
 const NAME_BYTES_MAX: usize = 1024;
 
+/// The message for keys that BLESS protects at the source. It is printed after their number.
+pub(crate) const BLESSED: &str = "keys lose their protection from eviction (BLESS)";
+
 /// A count of items, with the names of the first ones.
 #[derive(Default, Debug, Serialize)]
 pub struct Named {
@@ -63,6 +66,11 @@ pub struct Report {
     pub(crate) same: u64,
     pub(crate) libraries: u64,
     pub(crate) indexes: u64,
+    /// The users and settings that were added or changed.
+    pub(crate) users: u64,
+    pub(crate) settings: u64,
+    /// The commands that would copy the other users and settings, and comments that begin with `#`.
+    pub(crate) to_do: Vec<String>,
     pub(crate) seconds: f64,
     /// Keys that the target already had with other values, and that were left unchanged.
     pub(crate) kept: BTreeSet<String>,
@@ -245,6 +253,13 @@ impl fmt::Display for Report {
                 counted(self.libraries, "libraries")
             )?;
         }
+        if self.users + self.settings > 0 {
+            let (users, settings) = (
+                counted(self.users, "users"),
+                counted(self.settings, "settings"),
+            );
+            writeln!(f, "copied {users} and {settings}")?;
+        }
         if self.same > 0 {
             writeln!(f, "{} the same already", counted(self.same, "keys were"))?;
         }
@@ -261,7 +276,16 @@ impl fmt::Display for Report {
             };
             writeln!(f, "compared {}{all}", counted(compared, "keys"))?;
         }
-        self.write_lists(f)
+        self.write_lists(f)?;
+        if !self.to_do.is_empty() {
+            writeln!(
+                f,
+                "the application may also need these changes, which affect all clients of the cluster:"
+            )?;
+        }
+        self.to_do
+            .iter()
+            .try_for_each(|line| writeln!(f, "  {line}"))
     }
 }
 

@@ -8,15 +8,17 @@ use kvorum_base::name::{DATABASES, name_of};
 use kvorum_client::Request;
 use kvorum_resp::answer::Elements;
 
-use super::Status;
 use super::batch::Batch;
 use super::commit::Committer;
 use super::feed::Feed;
 use super::field_expiry::FieldExpiries;
 use super::position::Ledger;
 use super::stale::Tracker;
+use super::{FollowOptions, Status, stopped};
 use crate::error::{Error, Result};
 use crate::progress::Progress;
+use crate::report::Report;
+use crate::setup::Setup;
 use crate::source::NO_KEY;
 use crate::store::{Cluster, Store, each_page};
 use crate::units::now_ms;
@@ -56,15 +58,18 @@ impl<'a, 'c> Follower<'a, 'c> {
     pub(super) fn new(
         cluster: &'a mut Cluster<'c>,
         ledger: &'a mut Ledger,
-        source: &'a str,
+        order: &'a FollowOptions,
         feeds: Vec<Feed>,
         tracker: Tracker,
         knowledge: Knowledge,
     ) -> Self {
-        let (batch, now) = (Batch::new(tracker), Instant::now());
+        let (batch, now) = (
+            Batch::new(tracker, order.ignore_unsupported),
+            Instant::now(),
+        );
         Self {
             cluster,
-            committer: Committer::new(ledger, source),
+            committer: Committer::new(ledger, &order.from.server),
             feeds,
             batch,
             knowledge,
@@ -89,6 +94,13 @@ impl<'a, 'c> Follower<'a, 'c> {
         for feed in &mut self.feeds {
             self.cluster.runtime.block_on(feed.poll(&mut self.batch))?;
         }
+        if !self.batch.unrepaired.is_empty() {
+            // Store these keys as stale. The commit of a failed repair has taken its key off that list.
+            self.committer
+                .commit(self.cluster, &mut self.batch, positions)?;
+            let keys = self.batch.unrepaired.listed("keys cannot be copied again");
+            return Err(stopped(&keys.to_string()));
+        }
         self.tidy();
         let lags: Option<Vec<_>> = self.feeds.iter().map(Feed::lag).collect();
         Ok(Status {
@@ -112,7 +124,15 @@ impl<'a, 'c> Follower<'a, 'c> {
             .flatten()
     }
 
-    pub(super) fn end(self) -> Result<()> {
+    pub(super) fn read_setup(&self, report: &mut Report) -> Result<Setup> {
+        let runtime = self.cluster.runtime;
+        let mut source = runtime.block_on(self.feeds[0].upstream.source())?;
+        runtime.block_on(Setup::read(&mut source, report))
+    }
+
+    /// Copies the source's users and settings into the cluster, which has no other keys, and ends the import.
+    pub(super) fn end(self, setup: &Setup, report: &mut Report) -> Result<()> {
+        (self.cluster.runtime).block_on(setup.copy(self.cluster.target, true, report))?;
         self.committer.end(self.cluster)
     }
 
