@@ -23,4 +23,4 @@ pub(crate) mod query;
 pub(crate) mod read;
 pub(crate) mod row;
 mod sample;
-mod totals;
+pub(crate) mod totals;

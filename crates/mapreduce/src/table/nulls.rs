@@ -44,9 +44,9 @@ impl Nulls {
             || !self.named.is_empty()
     }
 
-    pub(super) fn is_named(&self, text: &[u8]) -> bool {
-        self.named
-            .iter()
-            .any(|name| name.as_bytes() == text.trim_ascii())
+    #[cold]
+    pub(super) fn contains(&self, text: &[u8]) -> bool {
+        let is_named = |name: &String| name.as_bytes() == text.trim_ascii();
+        self.named.iter().any(is_named) || self.common && is_common_placeholder(text)
     }
 }

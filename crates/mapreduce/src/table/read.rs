@@ -1,7 +1,5 @@
 //! The rows of a piece of a table, read by the layout that the job has recorded for its input.
 
-use std::cell::OnceCell;
-
 use kvorum_base::crc::crc32c;
 use serde::{Deserialize, Serialize};
 
@@ -113,9 +111,7 @@ pub(crate) trait Visitor {
 pub(crate) struct TableReader<'a> {
     columns: &'a [Column],
     pub(super) fields: Fields<'a>,
-    /// For each column, the first placeholder such as `NA` or `NULL` that was read as an empty cell.
-    placeholders: Vec<OnceCell<String>>,
-    totals: Totals,
+    pub(crate) totals: Totals,
     memory_bytes: usize,
 }
 
@@ -124,30 +120,9 @@ impl<'a> TableReader<'a> {
         Self {
             columns,
             fields: Fields::new(columns),
-            placeholders: vec![OnceCell::new(); columns.len()],
             totals: Totals::new(query),
             memory_bytes,
         }
-    }
-
-    /// Returns notes on the cells and rows that were left out so far.
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.note_on_placeholders()
-            .into_iter()
-            .chain(self.totals.note())
-    }
-
-    /// Returns a note for the user if texts such as `NA`, though not listed in `--null`, were read as empty.
-    fn note_on_placeholders(&self) -> Option<String> {
-        let found = self
-            .columns
-            .iter()
-            .zip(&self.placeholders)
-            .filter_map(|(column, first)| {
-                Some(format!("{} in the column {:?}", first.get()?, column.name))
-            });
-        let list = Vec::from_iter(found).join(", ");
-        (!list.is_empty()).then(|| format!("placeholders count as empty cells, such as {list}"))
     }
 
     /// Passes the rows in a chunk of input to `visitor`. Returns how many bytes were read.
@@ -161,7 +136,7 @@ impl<'a> TableReader<'a> {
             encoding: layout.encoding.clone(),
             ..Dialect::default()
         };
-        let (columns, fields, placeholders) = (self.columns, &mut self.fields, &self.placeholders);
+        let (columns, fields) = (self.columns, &mut self.fields);
         match &layout.syntax {
             Syntax::Csv(shape) => self.read_csv(chunk, layout, shape, &dialect, visitor),
             Syntax::Json => {
@@ -176,9 +151,7 @@ impl<'a> TableReader<'a> {
                         }
                         record
                             .and_then(|record| fields.read_json(record.value, None))
-                            .and_then(|()| {
-                                visitor.row(&layout.row(columns, placeholders, fields.cells()))
-                            })
+                            .and_then(|()| visitor.row(&layout.row(columns, fields.cells())))
                             .or_else(|error| visitor.failed(location, error))
                     },
                 )
@@ -188,13 +161,11 @@ impl<'a> TableReader<'a> {
                 keys::read::entries(chunk, |entry| {
                     bytes += entry.bytes();
                     let read = fields.read_key(entry);
-                    read.and_then(|()| {
-                        visitor.row(&layout.row(columns, placeholders, fields.cells()))
-                    })
-                    .or_else(|error| {
-                        let key = String::from_utf8_lossy(entry.key);
-                        visitor.failed(&RecordOrigin::whole(&key, &entry.text()), error)
-                    })
+                    read.and_then(|()| visitor.row(&layout.row(columns, fields.cells())))
+                        .or_else(|error| {
+                            let key = String::from_utf8_lossy(entry.key);
+                            visitor.failed(&RecordOrigin::whole(&key, &entry.text()), error)
+                        })
                 })?;
                 Ok(bytes)
             }
@@ -217,7 +188,7 @@ impl<'a> TableReader<'a> {
         };
         body.read(chunk, self.memory_bytes, |rows| {
             let visited = rows.cells().and_then(|cells| {
-                let row = layout.row(self.columns, &self.placeholders, cells);
+                let row = layout.row(self.columns, cells);
                 if rows.is_near_end() || !shape.is_ordinary(cells) {
                     if shape.is_filler(cells) {
                         return Ok(());
@@ -236,19 +207,13 @@ impl<'a> TableReader<'a> {
 }
 
 impl Layout {
-    fn row<'a>(
-        &'a self,
-        columns: &'a [Column],
-        placeholders: &'a [OnceCell<String>],
-        cells: Cells<'a>,
-    ) -> Row<'a> {
+    fn row<'a>(&'a self, columns: &'a [Column], cells: Cells<'a>) -> Row<'a> {
         Row {
             cells,
             columns,
             positions: &self.positions,
             notation: self.notation,
             date_orders: &self.date_orders,
-            placeholders,
         }
     }
 }

@@ -1,7 +1,6 @@
 //! A row as an app sees it: the columns that the job needs, each as text, a key, a number or a date.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
 
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
@@ -14,7 +13,7 @@ use crate::number::Number;
 use crate::table::dates::{DateOrder, ShortYears, Timestamp};
 use crate::table::key::{KEY_SEPARATOR, is_ascii};
 use crate::table::notation::Notation;
-use crate::table::nulls::{Nulls, is_common_placeholder};
+use crate::table::nulls::Nulls;
 
 /// The first UTF-8 byte of U+0300, the first combining accent. Text with only lower bytes is already NFC.
 const FIRST_ACCENT_BYTE: u8 = 0xcc;
@@ -77,8 +76,6 @@ pub(crate) struct Row<'a> {
     pub(super) positions: &'a [Option<usize>],
     pub(super) notation: Notation,
     pub(super) date_orders: &'a [Option<DateOrder>],
-    /// For each column, the first placeholder such as `NA` or `NULL` that was read as an empty cell.
-    pub(super) placeholders: &'a [OnceCell<String>],
 }
 
 impl<'a> Row<'a> {
@@ -86,23 +83,11 @@ impl<'a> Row<'a> {
     #[inline(always)]
     pub(super) fn cell(&self, column: usize) -> Cell<'a> {
         let cell = self.written_cell(column);
-        if self.columns[column].nulls.may_contain(cell.text) && self.is_null(column, cell.text) {
+        let nulls = &self.columns[column].nulls;
+        if nulls.may_contain(cell.text) && nulls.contains(cell.text) {
             return Cell::exact(&[]);
         }
         cell
-    }
-
-    #[cold]
-    fn is_null(&self, column: usize, text: &[u8]) -> bool {
-        let nulls = &self.columns[column].nulls;
-        if nulls.is_named(text) {
-            return true;
-        }
-        let is_placeholder = nulls.common && is_common_placeholder(text);
-        if is_placeholder {
-            self.placeholders[column].get_or_init(|| excerpt(text));
-        }
-        is_placeholder
     }
 
     /// Returns a column's cell as written in the input, even if it is a placeholder such as `NA`.

@@ -86,7 +86,7 @@ enum Extra {
 }
 
 /// Applies `--skip-totals` and `--keep-totals` to the rows of CSV files.
-pub(super) struct Totals {
+pub(crate) struct Totals {
     skips: bool,
     keeps: bool,
     /// The position of the first row that was left out, and the number of such rows.
@@ -125,7 +125,7 @@ impl Totals {
         )))
     }
 
-    pub(super) fn note(&self) -> Option<String> {
+    pub(crate) fn note(&self) -> Option<String> {
         let (first, count) = self.skipped.as_ref()?;
         Some(format!(
             "{first} is left out as a total or a footnote ({count} in this task)"

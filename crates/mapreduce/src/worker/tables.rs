@@ -62,8 +62,8 @@ impl Task<'_> {
                 bytes += reader.read(chunk, layout_of(chunk)?, &mut mapper)?;
                 rows += mapper.rows;
             }
-            for warning in reader.warnings() {
-                self.pulse.log().warn(&warning);
+            if let Some(note) = reader.totals.note() {
+                self.pulse.log().warn(&note);
             }
             map.finish(out)?;
             Ok((rows, bytes))

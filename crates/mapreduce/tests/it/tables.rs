@@ -150,9 +150,8 @@ fn a_doubt_names_file_line_and_choices() {
     place.file("in", b"city,day\nOslo,31-Jan\nOSLO,01-Feb\n");
     let max = "--app group --by city --max day";
     assert_says(&place.error(max, &[]), &["letter by letter", "--as-text"]);
-    let (output, warnings) = run(&place, &format!("{max} --as-text day"));
+    let (output, _) = run(&place, &format!("{max} --as-text day"));
     assert_eq!(output, "city,max_day\nOSLO,01-Feb\nOslo,31-Jan\n");
-    assert_says(&warnings, &["separate groups"]);
 }
 
 #[test]

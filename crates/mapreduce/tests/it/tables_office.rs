@@ -213,21 +213,19 @@ fn a_short_year_in_the_future_needs_a_flag() {
 #[test]
 fn placeholders_among_numbers_are_empty_cells() {
     let text = "k,v\nNA,9\nNA,10\nNA,NA\nDE,NULL\nDE,n/a\nDE,-\nDE,#N/A\n";
-    let (rows, warnings) = group(
+    let (rows, _) = group(
         text,
         "--by k --count v --sum v --avg v --max v --distinct v",
     );
     assert_eq!(rows, "DE,0,,,,0 NA,2,19,9.5,10,2");
-    assert_says(&warnings, &["empty cells", "\"NA\" in the column \"v\""]);
     for (condition, count) in [("v>9", "1"), ("v=", "5"), ("v=NULL", "1"), ("v!=NA", "2")] {
         assert_eq!(
             group(text, &format!("--count --where {condition}")).0,
             count
         );
     }
-    let (sum, warnings) = group(&format!("v\n{}N/A\n", "1\n".repeat(3000)), "--sum v");
+    let (sum, _) = group(&format!("v\n{}N/A\n", "1\n".repeat(3000)), "--sum v");
     assert_eq!(sum, "3000");
-    assert_says(&warnings, &["\"N/A\""]);
     assert_eq!(
         group(&format!("v\n{}9\n10\n", "NA\n".repeat(3000)), "--max v").0,
         "10"

@@ -3,23 +3,20 @@
 //! A small result is kept to the end and written in the order of its keys, for people to read. A bucket that
 //! does not fit into memory goes to disk in sorted runs, which are merged at the bucket's end.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use kvorum_base::cursor::Reader;
-use unicode_normalization::UnicodeNormalization;
 
 use super::Grouping;
 use super::groups::{Groups, malformed};
 use super::state::Value;
-use crate::error::{Result, excerpt};
+use crate::error::Result;
 use crate::function::{Emit, Reduce, ValueSource, Values};
 use crate::input::cells::Cell;
 use crate::number::Number;
 use crate::shuffle::merge::{Merge, Source};
 use crate::shuffle::run::RunWriter;
-use crate::table::key::hash_of;
-use crate::table::key::key_parts;
+use crate::table::key::{hash_of, key_parts};
 use crate::table::output::Writer;
 use crate::table::plan::TableJob;
 use crate::worker::pulse::Pulse;
@@ -106,33 +103,6 @@ impl<'a> GroupReduce<'a> {
         self.write(0..self.groups.len(), out)
     }
 
-    /// Warns of keys like `Oslo`, `OSLO` and `Oslo.`: three groups, as in SQL, but seldom on purpose.
-    fn warn_of_similar_keys(&self, groups: &[usize]) {
-        let mut spellings = BTreeMap::new();
-        let cells = groups
-            .iter()
-            .flat_map(|group| key_parts(self.groups.key(*group)).enumerate());
-        for (column, cell) in cells {
-            let folded = String::from_utf8_lossy(cell)
-                .nfkc()
-                .collect::<String>()
-                .to_lowercase();
-            let folded = folded
-                .trim()
-                .trim_end_matches('.')
-                .replace('\u{2019}', "'")
-                .replace('\u{2013}', "-");
-            let first = *spellings.entry((column, folded)).or_insert(cell);
-            if first != cell {
-                return self.pulse.log().warn(&format!(
-                    "{} and {} differ only in case, spaces or punctuation, and are separate groups",
-                    excerpt(first),
-                    excerpt(cell)
-                ));
-            }
-        }
-    }
-
     /// Writes the groups to the output in this order, and removes them from memory.
     fn write(&mut self, order: impl IntoIterator<Item = usize>, out: &mut Emit<'_>) -> Result<()> {
         let (mut cells, mut text) = (Vec::new(), Vec::new());
@@ -195,7 +165,6 @@ impl Reduce for GroupReduce<'_> {
             let key = self.groups.key(*group);
             (key_parts(key).map(rank).collect::<Vec<_>>(), key)
         });
-        self.warn_of_similar_keys(&order);
         self.write(order, out)
     }
 }
