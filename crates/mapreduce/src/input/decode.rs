@@ -4,7 +4,7 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use encoding_rs::{Decoder, DecoderResult};
+use encoding_rs::{Decoder, DecoderResult, Encoding, ISO_2022_JP, UTF_8};
 use flate2::bufread::GzDecoder;
 use lz4_flex::frame::FrameDecoder;
 
@@ -42,7 +42,7 @@ pub(crate) fn content(
             _ if dialect.is_bytes() => return Ok(Box::new(stream)),
             Kind::Zip => return refuse("a zip archive inside a packed file"),
             Kind::Foreign(what) => return refuse(what),
-            Kind::Text(encoding) => return text(stream, encoding),
+            Kind::Text(encoding) => return text(stream, encoding, name),
         };
     }
     refuse("packed in too many layers")
@@ -75,12 +75,17 @@ pub(crate) fn utf8(bytes: &[u8]) -> Result<&str> {
 
 fn text(
     stream: Stream,
-    encoding: Option<&'static encoding_rs::Encoding>,
+    encoding: Option<&'static Encoding>,
+    name: &str,
 ) -> io::Result<Box<dyn Read>> {
     let utf8: Box<dyn Read> = match encoding {
         Some(encoding) => Box::new(Recoded {
             stream,
             decoder: Some(encoding.new_decoder()),
+            // ISO-2022-JP has only bytes below 128, so it always passes for UTF-8.
+            as_utf8: (encoding != ISO_2022_JP).then(|| UTF_8.new_decoder_without_bom_handling()),
+            is_altered: false,
+            name: name.to_owned(),
             text: Cursor::default(),
             offset: 0,
         }),
@@ -177,10 +182,17 @@ impl Read for Unending {
 }
 
 /// Converts text of another encoding to UTF-8. An invalid character is an error, and is not replaced.
+///
+/// Most encodings accept any bytes, and would turn a file in UTF-8 among the others into `MÃ¼ller`. So it is
+/// an error if the whole file is valid UTF-8, and decoding has changed it.
 struct Recoded {
     stream: Stream,
     /// The decoder of the source encoding; `None` once the whole stream is decoded.
     decoder: Option<Decoder>,
+    /// Checks the same bytes as UTF-8; `None` once they are not.
+    as_utf8: Option<Decoder>,
+    is_altered: bool,
+    name: String,
     text: Cursor<Vec<u8>>,
     offset: usize,
 }
@@ -194,6 +206,14 @@ impl Read for Recoded {
             let (last, mut text) = (bytes.is_empty(), vec![0; BUFFER_BYTES]);
             let (result, read, written) =
                 decoder.decode_to_utf8_without_replacement(bytes, &mut text, last);
+            self.as_utf8.take_if(|utf8| {
+                let (bytes, mut ignored) = (&bytes[..read], vec![0; read + 4]);
+                self.is_altered |= *bytes != text[..written];
+                let (result, ..) =
+                    utf8.decode_to_utf8_without_replacement(bytes, &mut ignored, last);
+                // UTF-16 has a zero in each ASCII character.
+                result != DecoderResult::InputEmpty || bytes.contains(&0)
+            });
             self.stream.consume(read);
             self.offset += read;
             if matches!(result, DecoderResult::Malformed(..)) {
@@ -201,6 +221,14 @@ impl Read for Recoded {
                 return Err(io::Error::other(format!(
                     "no character of {name} before byte {offset}: see --encoding"
                 )));
+            }
+            if last && self.is_altered && self.as_utf8.is_some() {
+                return Err(io::Error::other(Error::Lasting(format!(
+                    "{} is UTF-8, which --encoding {} would garble: save it with a byte order mark, or \
+                     convert the other files to UTF-8 and leave out --encoding",
+                    self.name,
+                    decoder.encoding().name()
+                ))));
             }
             text.truncate(written);
             self.text = Cursor::new(text);

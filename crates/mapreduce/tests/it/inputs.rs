@@ -322,6 +322,34 @@ fn text_that_is_not_utf8_stops_a_job_that_reads_it() {
 }
 
 #[test]
+fn a_named_encoding_garbles_no_file_in_utf8() {
+    let place = TestDirectory::new();
+    let table = format!("k,n\n{}Müller,1\n", "a,1\n".repeat(70_000));
+    place.file("in/ascii", b"k,n\nb,1\n");
+    place.file("in/latin", b"k,n\nM\xfcller,1\n");
+    place.file("in/utf8", table.as_bytes());
+    let group = "--app group --by k --count --encoding latin1";
+    for flags in [
+        group,
+        "--app wc --encoding latin1",
+        "--map cat --encoding utf-16le --input in/utf8",
+    ] {
+        assert_says(
+            &place.error(flags, &[]),
+            &["in/utf8 is UTF-8", "--encoding"],
+        );
+    }
+    place.file("in/utf8", format!("\u{feff}{table}").as_bytes());
+    assert_eq!(place.result(group, &[])[0], "Müller,2");
+    // The first word is valid UTF-8 by chance.
+    place.file("russian", b"\xc5\xb8\n\xe4\xee\xec\n");
+    assert_eq!(
+        place.result("--app wc --encoding cp1251 --input russian", &[]),
+        ["Её\t1", "дом\t1"]
+    );
+}
+
+#[test]
 fn jobs_that_read_no_characters_pass_bytes_on() {
     let place = TestDirectory::new();
     let line = b"M\xfcller\t1\n";
