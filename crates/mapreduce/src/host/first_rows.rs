@@ -64,8 +64,11 @@ impl Front {
     /// Fails if a point may group thousands, as in `1.200` beside `800`.
     fn check_points(&self, separator: Option<u8>) -> Result<()> {
         let mut evidence = Evidence::default();
-        self.values.iter().for_each(|value| evidence.add(0, value));
-        let notation = evidence.notation(separator.is_some_and(|separator| separator != b','));
+        self.values
+            .iter()
+            .for_each(|value| evidence.add(0, value, false));
+        evidence.suggests_comma = separator.is_some_and(|separator| separator != b',');
+        let notation = evidence.notation(0);
         let is_ambiguous =
             |value: &[u8]| Number::of_input(value).is_ok() && notation.read(value).is_err();
         match self

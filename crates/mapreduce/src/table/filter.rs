@@ -122,7 +122,8 @@ impl Condition {
                 Some(operand) if self.compares_timestamps(row.columns[column].content) => {
                     self.compare_timestamps(row, column, text, operand)?
                 }
-                _ => row.text(column)?[..].cmp(text.as_bytes()),
+                _ if tests_equality(self.accepted) => row.text(column)?[..].cmp(text.as_bytes()),
+                _ => row.ordered_text(column)?[..].cmp(text.as_bytes()),
             },
             Operand::Number(number) => match row.number(column) {
                 Ok(Some(found)) => found.cmp(number),

@@ -18,7 +18,7 @@ pub(crate) mod notation;
 mod nulls;
 pub(crate) mod output;
 pub(crate) mod plan;
-mod profile;
+pub(crate) mod profile;
 pub(crate) mod query;
 pub(crate) mod read;
 pub(crate) mod row;

@@ -24,6 +24,9 @@ pub(crate) enum Notation {
     /// Like `Plain`, but `1.200` is ambiguous: beside `800`, a decimal would be written `1.2`.
     #[value(skip)]
     Unpadded,
+    /// Like `Plain`, but `800` is ambiguous: the first rows have only numbers like `1.200` and `800.000`.
+    #[value(skip)]
+    Padded,
     /// The decimal mark is unknown even for `1.234`: the file's separator or another column suggests commas.
     #[value(skip)]
     Unknown,
@@ -34,11 +37,15 @@ impl Notation {
     #[inline]
     pub(crate) fn read_short(self, text: &[u8]) -> Option<(i128, u32)> {
         let mark = if self == Self::Comma { b',' } else { b'.' };
-        Number::digits(text, mark).filter(|(_, scale)| *scale != 3 || !self.doubts_point(text))
+        Number::digits(text, mark).filter(|(_, scale)| match scale {
+            0 => self != Self::Padded,
+            3 => !self.doubts_point(text),
+            _ => true,
+        })
     }
 
     fn doubts_point(self, text: &[u8]) -> bool {
-        self == Self::Unknown || self == Self::Unpadded && text.ends_with(b"0")
+        self == Self::Unknown || self == Self::Unpadded && ends_with_zero(text)
     }
 
     pub(crate) fn read(self, text: &[u8]) -> Result<Number> {
@@ -56,7 +63,11 @@ impl Notation {
                     "can mean {point} or {comma}: say --decimal point for the first, --decimal comma for the second"
                 )
             }
-            (Self::Plain | Self::Unpadded | Self::Unknown, [Some(number), _]) => return Ok(number),
+            (Self::Padded, [Some(_), Some(_)]) if !text.contains(&b'.') => {
+                "has no decimals, so the point in earlier numbers like 1.200 may group thousands: say \
+                 --decimal comma if it does, --decimal point if not"
+            }
+            (_, [Some(number), _]) if self != Self::Comma => return Ok(number),
             (_, [Some(_), _]) => {
                 "is a number only with --decimal point, but this input is read with a decimal comma"
             }
@@ -70,6 +81,10 @@ impl Notation {
         };
         Err(Error::bad_record(format!("{} {problem}", excerpt(text))))
     }
+}
+
+fn ends_with_zero(text: &[u8]) -> bool {
+    text.iter().rfind(|byte| byte.is_ascii_digit()) == Some(&b'0')
 }
 
 /// Returns the number that a text means with a decimal point, and with a decimal comma.
@@ -114,52 +129,65 @@ fn is_grouped(whole: &str, mark: char) -> bool {
         && (all_have(3) || (mark == ',' && all_have(2)))
 }
 
-/// The evidence that the numbers of a file give about its decimal mark.
-#[derive(Default)]
+/// The evidence that the numbers of a file, or of the store's keys, give about their decimal mark.
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Evidence {
     point: bool,
     comma: bool,
     commas_group: bool,
+    /// Whether the file's separator, or a cell like `2,50` in a column that is not read, suggests commas.
+    pub(crate) suggests_comma: bool,
     /// A bit for each column with a number like `800`, and for each with one like `1.200`.
     bare_columns: u64,
-    dotted_columns: u64,
-    /// Whether any cell, also of a column that the job does not read, looks like `2,50`.
-    comma_anywhere: bool,
+    padded_columns: u64,
 }
 
 impl Evidence {
-    pub(crate) fn add(&mut self, column: usize, text: &[u8]) {
+    /// Adds a cell. A number of JSON always has a point, so it proves nothing about the strings beside it.
+    pub(crate) fn add(&mut self, column: usize, text: &[u8], is_json_number: bool) {
         let bit = 1 << (column % 64);
         match readings(text) {
+            [Some(_), _] if is_json_number => self.bare_columns |= bit,
             [Some(_), None] => {
                 self.point = true;
                 self.commas_group |= text.contains(&b',');
             }
             [None, Some(_)] => self.comma = true,
-            [Some(_), Some(_)] if text.contains(&b'.') => self.dotted_columns |= bit,
-            [Some(_), Some(_)] => self.bare_columns |= bit,
-            [None, None] => {}
+            [Some(_), Some(_)] if !text.contains(&b'.') => self.bare_columns |= bit,
+            [Some(_), Some(_)] if ends_with_zero(text) => self.padded_columns |= bit,
+            _ => {}
         }
     }
 
-    /// Notes if a cell of any column looks like `2,50`, which hints that the file uses decimal commas.
+    /// Adds a cell of any column.
     pub(crate) fn add_hint(&mut self, text: &[u8]) {
-        self.comma_anywhere |=
+        self.suggests_comma |=
             Number::digits(text, b',').is_some_and(|(_, scale)| !matches!(scale, 0 | 3));
     }
 
-    /// Returns the notation. `allows_commas` is true for the separators that go with decimal commas.
-    pub(crate) fn notation(&self, allows_commas: bool) -> Notation {
+    /// Unites the evidence of keys, which tasks share at random. Any program may have written a key, so a
+    /// decimal comma in one of them settles no other.
+    pub(crate) fn of_keys(shares: impl Iterator<Item = Self>) -> Self {
+        shares.fold(Self::default(), |all, one| Self {
+            point: all.point || one.point,
+            suggests_comma: all.suggests_comma || one.suggests_comma || one.comma,
+            bare_columns: all.bare_columns | one.bare_columns,
+            padded_columns: all.padded_columns | one.padded_columns,
+            ..all
+        })
+    }
+
+    /// Returns the notation of a column. Without proof of a mark, it refuses each later number that would
+    /// have made the first rows ambiguous.
+    pub(crate) fn notation(&self, column: usize) -> Notation {
+        let is_padded = self.padded_columns & !self.bare_columns & 1 << (column % 64) != 0;
         match (self.point, self.comma) {
             (true, false) if self.commas_group => Notation::Point,
+            (true, false) => Notation::Plain,
             (false, true) => Notation::Comma,
-            (false, false) if allows_commas || self.comma_anywhere => Notation::Unknown,
-            (false, false)
-                if self.dotted_columns == 0 || self.dotted_columns & self.bare_columns != 0 =>
-            {
-                Notation::Unpadded
-            }
-            _ => Notation::Plain,
+            _ if self.comma || self.suggests_comma => Notation::Unknown,
+            _ if is_padded => Notation::Padded,
+            _ => Notation::Unpadded,
         }
     }
 }

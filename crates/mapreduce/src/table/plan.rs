@@ -16,8 +16,9 @@ use crate::shuffle::partition::Partitioner;
 use crate::table::dates::{ShortYears, settle_order};
 use crate::table::fields::{ID, NAMES_MAX};
 use crate::table::group::Grouping;
+use crate::table::notation::Evidence;
 use crate::table::output::OutputFormat;
-use crate::table::profile::Profile;
+use crate::table::profile::{Profile, as_text_advice};
 use crate::table::query::{Operation, Query, listed};
 use crate::table::read::Syntax;
 use crate::table::row::{Column, Content};
@@ -135,14 +136,21 @@ impl<'a> Planner<'a> {
                 column.date_order = settle_order(&sampler, &mut samples, at)?;
                 column.short_years = Some(ShortYears::new(query.years_from));
             }
-            if !is_text && grouping.orders_texts(at, column.content) && profile.misleads_as_text() {
-                return Err(Error::new(format!(
-                    "the column {0:?} would be compared letter by letter, though it seems to have numbers or \
-                     dates: write numbers without units and dates like 2024-01-31, name placeholders with \
-                     --null, or say --as-text {0:?}",
-                    column.name
-                )));
+            if !is_text && profile.cells > 0 && grouping.orders_texts(at, column.content) {
+                let advice = || Error::new(as_text_advice(&column.name));
+                column.content = profile.content_as_text().ok_or_else(advice)?;
             }
+        }
+        let keys = samples.iter().filter(|sample| sample.is_of_keys());
+        let of_keys = Evidence::of_keys(keys.map(|sample| sample.evidence));
+        for sample in &mut samples {
+            let evidence = if sample.is_of_keys() {
+                of_keys
+            } else {
+                sample.evidence
+            };
+            let notation = |at| query.decimal.unwrap_or(evidence.notation(at));
+            sample.layout.notations = (0..columns.len()).map(notation).collect();
         }
         if self.job.bad_records_max == 0 {
             let mut first = samples.iter().take(DRY_RUNS);
@@ -271,10 +279,18 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Fails if no JSON document has this column. Reads beyond the samples until one does, so a typo costs a full
-/// read.
+/// Reads beyond the samples until a row has a value in this column, since its type is open until then. Fails
+/// if no JSON document has the column. So a typo costs a full read.
 fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> Result<()> {
     let name = &sampler.wanted[column].name;
+    if profile(samples, column).cells == 0 {
+        for sample in samples.iter_mut() {
+            sampler.read(sample, Extent::Column(column))?;
+            if sample.profiles[column].cells > 0 {
+                break;
+            }
+        }
+    }
     if samples.iter().any(|sample| sample.found[column]) {
         let lacks = |sample: &&Sample| {
             sample.has_rows && !sample.found[column] && sample.layout.syntax == Syntax::Json
@@ -287,18 +303,12 @@ fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> 
         }
         return Ok(());
     }
-    for sample in samples.iter_mut() {
-        sampler.read(sample, Extent::Column(column))?;
-        if sample.found[column] {
-            return Ok(());
-        }
-    }
     let Some(first) = samples.iter().find(|sample| sample.has_rows) else {
         let fault = samples.iter().find_map(|sample| sample.fault.as_ref());
         return fault.map_or(Ok(()), |fault| Err(Error::new(fault)));
     };
     let mut choices = all_names(samples);
-    let place = if first.layout.syntax == Syntax::Keys {
+    let place = if first.is_of_keys() {
         names::unite(&mut choices, &[ID]);
         "the keys of the store".to_owned()
     } else {

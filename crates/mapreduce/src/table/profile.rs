@@ -85,13 +85,33 @@ impl Profile {
         (self.numbers + self.codes + self.dates + self.times) * 2 > self.cells
     }
 
-    /// Returns true if sorting the column as text would probably surprise the user, as with numbers or dates.
-    pub(super) fn misleads_as_text(self) -> bool {
+    /// Returns the content of a column that is to be ordered as text; `None` if that would surprise the user.
+    pub(super) fn content_as_text(self) -> Option<Content> {
         // Codes of one length, such as postal codes, have the same order as text and as numbers.
         let is_padded = self.codes > 0
             && self.integers + self.codes == self.cells
             && self.lengths.count_ones() == 1;
-        !is_padded
-            && (self.numbers + self.dates + self.times > 0 || self.misleading * 2 > self.cells)
+        if is_padded {
+            return Some(Content::Codes(self.lengths.ilog2() as usize));
+        }
+        (self.numbers + self.dates + self.times == 0 && self.misleading * 2 <= self.cells)
+            .then_some(Content::Words)
     }
+}
+
+/// Returns true for a number, a date or a time.
+pub(crate) fn is_value(text: &[u8]) -> bool {
+    let mut profile = Profile::default();
+    text.iter().any(u8::is_ascii_digit) && {
+        profile.add(text);
+        profile.is_mostly_digits()
+    }
+}
+
+pub(super) fn as_text_advice(column: &str) -> String {
+    format!(
+        "the column {column:?} would be compared letter by letter, though it seems to have numbers or dates: \
+         write numbers without units and dates like 2024-01-31, name placeholders with --null, or say \
+         --as-text {column:?}"
+    )
 }

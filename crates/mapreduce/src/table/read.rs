@@ -25,7 +25,9 @@ pub(crate) struct Layout {
     pub(crate) table: usize,
     pub(super) syntax: Syntax,
     pub(super) encoding: Option<String>,
-    pub(super) notation: Notation,
+    /// The notation of each column, if the job may read numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) notations: Vec<Notation>,
     /// For each of the table's columns, its position in this input's rows; `None` if the input lacks it.
     pub(super) positions: Vec<Option<usize>>,
     /// The order of day and month in each column, as far as it is known and needed.
@@ -212,7 +214,7 @@ impl Layout {
             cells,
             columns,
             positions: &self.positions,
-            notation: self.notation,
+            notations: &self.notations,
             date_orders: &self.date_orders,
         }
     }

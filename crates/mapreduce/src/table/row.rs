@@ -14,14 +14,16 @@ use crate::table::dates::{DateOrder, ShortYears, Timestamp};
 use crate::table::key::{KEY_SEPARATOR, is_ascii};
 use crate::table::notation::Notation;
 use crate::table::nulls::Nulls;
+use crate::table::profile::{as_text_advice, is_value};
 
 /// The first UTF-8 byte of U+0300, the first combining accent. Text with only lower bytes is already NFC.
 const FIRST_ACCENT_BYTE: u8 = 0xcc;
 
-/// The kind of a column's content, judged by the first rows of the inputs.
+/// The kind of a column's content, judged by the first rows of the inputs that have any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Content {
+    /// No input has a value in the column.
     Empty,
     /// Whole numbers only, without leading zeros.
     Integers,
@@ -32,6 +34,10 @@ pub(crate) enum Content {
     /// The column holds mostly times of day or durations.
     Times,
     Text,
+    /// Text that the job orders, since its first rows have no numbers or dates.
+    Words,
+    /// Text that the job orders, since all its first rows have this many digits, as postal codes do.
+    Codes(usize),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -74,7 +80,7 @@ pub(crate) struct Row<'a> {
     pub(super) columns: &'a [Column],
     /// For each column, its position in the row; `None` if this input lacks the column.
     pub(super) positions: &'a [Option<usize>],
-    pub(super) notation: Notation,
+    pub(super) notations: &'a [Notation],
     pub(super) date_orders: &'a [Option<DateOrder>],
 }
 
@@ -108,6 +114,18 @@ impl<'a> Row<'a> {
             return Ok(text.as_bytes().into());
         }
         Ok(text.nfc().collect::<String>().into_bytes().into())
+    }
+
+    /// Returns a cell's text for a comparison letter by letter, unless that misplaces it among the first rows.
+    pub(super) fn ordered_text(&self, column: usize) -> Result<Cow<'a, [u8]>> {
+        let (text, Column { name, content, .. }) = (self.text(column)?, &self.columns[column]);
+        let is_digits = || text.iter().all(u8::is_ascii_digit);
+        match *content {
+            Content::Words if is_value(&text) && !(has_leading_zero(&text) && is_digits()) => {}
+            Content::Codes(len) if text.len() != len || !is_digits() => {}
+            _ => return Ok(text),
+        }
+        Err(Error::bad_record(as_text_advice(name)))
     }
 
     /// Returns the row's key from these columns. A lone ASCII cell is borrowed; other keys are built in
@@ -169,10 +187,9 @@ impl<'a> Row<'a> {
     #[inline(always)]
     pub(super) fn number(&self, column: usize) -> Result<Option<Number>> {
         let Cell { text, kind } = self.cell(column);
-        let notation = if kind == CellKind::JsonLiteral {
-            Notation::Point
-        } else {
-            self.notation
+        let notation = match self.notations[column] {
+            notation if kind != CellKind::JsonLiteral || notation == Notation::Padded => notation,
+            _ => Notation::Point,
         };
         match notation.read_short(text) {
             Some((digits, scale)) => Ok(Some(Number::Small(digits, scale))),

@@ -3,6 +3,7 @@
 use indicatif::ProgressBar;
 
 use crate::error::{Error, Result};
+use crate::input::cells::{Cell, CellKind};
 use crate::input::read::RecordOrigin;
 use crate::input::split::Chunk;
 use crate::job::Job;
@@ -12,7 +13,7 @@ use crate::table::detect::{FRONT_BYTES, detect};
 use crate::table::fields::KEY;
 use crate::table::group::Grouping;
 use crate::table::names;
-use crate::table::notation::{Evidence, Notation};
+use crate::table::notation::Evidence;
 use crate::table::profile::Profile;
 use crate::table::query::Query;
 use crate::table::read::{Layout, Syntax, TableReader, Visitor};
@@ -30,6 +31,7 @@ pub(super) struct Sample {
     /// For each wanted column, whether the input has it.
     pub(super) found: Vec<bool>,
     pub(super) profiles: Vec<Profile>,
+    pub(super) evidence: Evidence,
     pub(super) has_rows: bool,
     /// The message of the first bad record.
     pub(super) fault: Option<String>,
@@ -38,6 +40,10 @@ pub(super) struct Sample {
 impl Sample {
     pub(super) fn has_documents(&self) -> bool {
         !matches!(self.layout.syntax, Syntax::Csv(_))
+    }
+
+    pub(super) fn is_of_keys(&self) -> bool {
+        self.layout.syntax == Syntax::Keys
     }
 
     /// Aggregates an input's first rows as a trial, so that an invalid or ambiguous number is reported before
@@ -104,13 +110,14 @@ impl Sampler<'_> {
                 table: self.table,
                 syntax,
                 encoding: self.job.dialect.encoding.clone(),
-                notation: Notation::Plain,
+                notations: Vec::new(),
                 positions: Vec::new(),
                 date_orders: Vec::new(),
             },
             names,
             found: vec![true; self.wanted.len()],
             profiles: Vec::new(),
+            evidence: Evidence::default(),
             has_rows: false,
             fault: None,
         };
@@ -140,17 +147,18 @@ impl Sampler<'_> {
             Ok(_) | Err(Error::Abandoned) => {}
             Err(error) => return Err(error),
         }
-        sample.layout.notation = self.query.decimal.unwrap_or(match &sample.layout.syntax {
-            Syntax::Csv(shape) => tally.evidence.notation(shape.separator != b','),
-            Syntax::Json => tally.evidence.notation(false),
-            // If the input is keys of the store, do not guess between decimal point and comma: each task gets
-            // a random share of the keys, and could guess differently.
-            Syntax::Keys => Notation::Plain,
-        });
+        sample.names = reader.fields.names.unwrap_or_default();
+        // An earlier read may have gone further, and so may know more about the other columns.
+        if let Extent::DateOrder(column) = extent {
+            sample.profiles[column].date_evidence = tally.profiles[column].date_evidence;
+            return Ok(());
+        }
+        sample.evidence = tally.evidence;
+        sample.evidence.suggests_comma |=
+            matches!(&sample.layout.syntax, Syntax::Csv(shape) if shape.separator != b',');
         if sample.has_documents() {
             sample.found = reader.fields.found;
         }
-        sample.names = reader.fields.names.unwrap_or_default();
         (sample.profiles, sample.has_rows, sample.fault) =
             (tally.profiles, tally.rows > 0, tally.fault);
         Ok(())
@@ -171,11 +179,12 @@ struct Tally<'a> {
 impl Visitor for Tally<'_> {
     fn row(&mut self, row: &Row<'_>) -> Result<()> {
         for (column, profile) in self.profiles.iter_mut().enumerate() {
-            let text = row.cell(column).text;
+            let Cell { text, kind } = row.cell(column);
             if !text.is_empty() && profile.cells < ROWS {
                 profile.add(text);
                 if self.sampler.numeric.contains(&column) {
-                    self.evidence.add(column, text);
+                    self.evidence
+                        .add(column, text, kind == CellKind::JsonLiteral);
                 }
             } else if self.extent == Extent::DateOrder(column)
                 && let Some(date) = Timestamp::parse(text)

@@ -434,3 +434,54 @@ fn a_point_that_may_group_thousands_needs_a_flag() {
     place.file("in", b"n,kg\n1,1.250\n2,2.500\n");
     assert_eq!(place.result("--app group --sum n,kg", &[])[0], "3,3.75");
 }
+
+#[test]
+fn a_late_cell_stops_a_job_as_an_early_one_does() {
+    let place = TestDirectory::new();
+    let late = |first: &str, last: &str| {
+        let rows = format!("a,{first}\n").repeat(2000);
+        let last = String::from_iter(last.split('|').map(|cell| format!("a,{cell}\n")));
+        place.file("in", format!("k,v\n{rows}{last}").as_bytes());
+    };
+    for (first, last, flags, [flag, value], expected) in [
+        ("1.200", "800", "--sum v", ["--decimal", "comma"], "2400800"),
+        (
+            "1.125",
+            "1.200|800",
+            "--sum v",
+            ["--decimal", "point"],
+            "3051.2",
+        ),
+        ("1", "(1.200)", "--sum v", ["--decimal", "comma"], "800"),
+        ("", "1.200|800", "--sum v", ["--decimal", "comma"], "2000"),
+        ("open", "9|10", "--min v", ["--null", "open"], "9"),
+        (
+            "open",
+            "9/30/2024|10/1/2024",
+            "--min v",
+            ["--null", "open"],
+            "9/30/2024",
+        ),
+        (
+            "open",
+            "9|10",
+            "--count --where v<a",
+            ["--as-text", "v"],
+            "2",
+        ),
+        ("0150", "950|1000", "--max v", ["--as-text", "v"], "950"),
+        ("", "9 kg|10 kg", "--max v", ["--as-text", "v"], "9 kg"),
+        ("", "9|10|closed", "--max v", ["--null", "closed"], "10"),
+    ] {
+        late(first, last);
+        let flags = format!("--app group --split-size 4K {flags}");
+        assert_says(&place.error(&flags, &[]), &[flag]);
+        assert_eq!(place.result(&flags, &[flag, value])[0], expected, "{last}");
+    }
+    late("NA", "9|10");
+    assert_eq!(place.result("--app group --count v", &[])[0], "2");
+    late("", "12|12.0");
+    assert_eq!(place.result("--app group --distinct v", &[])[0], "1");
+    late("1.200", "800.000|2.5");
+    assert_eq!(place.result("--app group --sum v", &[])[0], "3202.5");
+}

@@ -2,7 +2,6 @@
 
 use super::{DateOrder, OrderEvidence};
 use crate::error::Result;
-use crate::table::read::Syntax;
 use crate::table::sample::{Extent, Sample, Sampler};
 
 /// Decides for each input the order of day, month and year in a column, and returns the order that all share.
@@ -24,15 +23,18 @@ pub(in crate::table) fn settle_order(
             sampler.read(sample, Extent::DateOrder(column))?;
         }
         all = all.plus(evidence(sample));
-        if sample.layout.syntax == Syntax::Keys {
+        if sample.is_of_keys() {
             of_keys = of_keys.plus(evidence(sample));
         }
     }
     sampler.progress.finish_and_clear();
     for sample in samples {
         // The store's keys are spread over the inputs at random, so all those inputs share one date order.
-        let is_file = sample.layout.syntax != Syntax::Keys;
-        let own = if is_file { evidence(sample) } else { of_keys };
+        let own = if sample.is_of_keys() {
+            of_keys
+        } else {
+            evidence(sample)
+        };
         sample.layout.date_orders.resize(sampler.wanted.len(), None);
         sample.layout.date_orders[column] = given.or(own.order());
     }

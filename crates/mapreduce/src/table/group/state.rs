@@ -10,8 +10,6 @@ use kvorum_base::cursor::{Reader, put_block, put_varint};
 use crate::error::Result;
 use crate::input::cells::CellKind;
 use crate::number::Number;
-use crate::table::dates::Timestamp;
-use crate::table::notation::readings;
 use crate::table::row::{Content, Row};
 
 /// The type byte of an encoded missing value. No data follows it.
@@ -83,33 +81,23 @@ impl Aggregate {
 }
 
 fn is_text(row: &Row<'_>, column: usize) -> bool {
-    let text = row.cell(column).text;
-    !text.is_empty()
-        && match row.columns[column].content {
-            Content::Text | Content::Dates | Content::Times => true,
-            Content::Empty => readings(text) == [None, None],
-            Content::Integers | Content::Numbers => false,
-        }
+    let content = row.columns[column].content;
+    !matches!(content, Content::Integers | Content::Numbers) && !row.cell(column).text.is_empty()
 }
 
 /// Appends a non-numeric cell, in a form whose bytes sort like the values.
 fn put_text(row: &Row<'_>, column: usize, out: &mut Vec<u8>) -> Result<()> {
-    let text = row.text(column)?;
-    let is_date = match row.columns[column].content {
-        Content::Dates => Some(true),
-        Content::Times => Some(false),
-        Content::Empty => Timestamp::parse(&text).map(|found| found.has_date),
-        _ => None,
-    };
-    match is_date {
-        Some(_) if text.trim_ascii().is_empty() => out.push(NULL),
-        Some(is_date) => {
+    let text = row.ordered_text(column)?;
+    match row.columns[column].content {
+        Content::Dates | Content::Times if text.trim_ascii().is_empty() => out.push(NULL),
+        content @ (Content::Dates | Content::Times) => {
+            let is_date = content == Content::Dates;
             out.push(TIMESTAMP);
             put_varint(out, (SORT_KEY_BYTES + text.len()) as u64);
             out.extend_from_slice(&(row.timestamp(column, is_date)? ^ i128::MIN).to_be_bytes());
             out.extend_from_slice(&text);
         }
-        None => {
+        _ => {
             out.push(TEXT);
             put_block(out, &text);
         }
