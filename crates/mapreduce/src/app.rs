@@ -119,6 +119,11 @@ impl App {
         self
     }
 
+    /// Returns true for `count`, `sum`, `min`, `max` and `top-k`.
+    pub(crate) fn aggregates(&self) -> bool {
+        self.built_in && self.format == Format::Kv
+    }
+
     pub(crate) fn needing_text(mut self, needs_text: fn(&Setup) -> bool) -> Self {
         self.needs_text = needs_text;
         self

@@ -12,6 +12,7 @@ use crate::keys::target::Target;
 use crate::objects::output::Objects;
 use crate::shuffle::partition::Partitioner;
 use crate::table::plan::TableJob;
+use crate::table::query::Query;
 
 /// The names, in a job's output, of the folder of logs and of the file of skipped bad records.
 pub(crate) const LOGS: &str = "_logs";
@@ -105,6 +106,9 @@ pub(crate) struct Job {
     /// The plan for `group` or `join`, in a job on tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) table: Option<TableJob>,
+    /// The flags for tables, if the app is `count`, `sum` or their like.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) query: Option<Query>,
 }
 
 fn is_nowhere(path: &Path) -> bool {
@@ -113,7 +117,9 @@ fn is_nowhere(path: &Path) -> bool {
 
 impl Job {
     pub(crate) fn cutter(&self) -> Cutter {
-        Cutter::new(self.format, self.dialect.clone(), &self.params)
+        let mut cutter = Cutter::new(self.format, self.dialect.clone(), &self.params);
+        cutter.needs_text_keys = self.query.is_some() && !self.dialect.is_bytes();
+        cutter
     }
 
     pub(crate) fn program_name(&self) -> &str {

@@ -93,6 +93,9 @@ fn without_input(request: &Request, app: Option<&App>) -> Result<Job> {
             scripts: scripts::checksums(request.program.commands()),
         },
         table: None,
+        query: app
+            .is_some_and(App::aggregates)
+            .then(|| request.query.clone()),
     })
 }
 
@@ -119,11 +122,15 @@ fn plan_records(
         }
         _ => splits_of_files(request, job)?,
     };
-    if let Some(app) = app
-        && job.format == Format::Kv
-        && !reads_keys(request)
+    if !is_count(app)
+        && job
+            .query
+            .as_ref()
+            .is_some_and(|query| query.decimal.is_none())
     {
-        first_rows::check(request, app, job)?;
+        first_rows::settle_notations(job)?;
+    } else if is_count(app) && job.format == Format::Kv && !reads_keys(request) {
+        first_rows::check_tables(request, job)?;
     }
     headers::compare(job, !is_count(app))?;
     if matches!(job.program, Program::Streaming { reduce: None, .. }) {
@@ -220,7 +227,7 @@ fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> 
     columns.try_for_each(|number| column_index(number).map(drop))
 }
 
-pub(super) fn is_count(app: Option<&App>) -> bool {
+fn is_count(app: Option<&App>) -> bool {
     app.is_some_and(|app| app.built_in && app.name == "count")
 }
 

@@ -58,6 +58,7 @@ impl Given {
                 .table
                 .as_ref()
                 .map(|table| table.query.clone())
+                .or_else(|| job.query.clone())
                 .unwrap_or_default(),
             fields: match job.partitioner {
                 Partitioner::Fields { key, hashed, .. } => Some((key, hashed)),

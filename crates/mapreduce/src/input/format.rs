@@ -125,6 +125,8 @@ pub(crate) struct Cutter {
     pub(crate) dialect: Dialect,
     /// True if a record that is not UTF-8 is a bad record, since the map would misread it.
     pub(crate) needs_text: bool,
+    /// True if the keys in files must be UTF-8, since a key in two encodings would get two results.
+    pub(crate) needs_text_keys: bool,
     /// The JSON field or the column number of the key; likewise for `value`.
     key: Option<String>,
     value: Option<String>,
@@ -138,6 +140,7 @@ impl Cutter {
             format,
             dialect,
             needs_text: false,
+            needs_text_keys: false,
             key: params.get("key").cloned(),
             value: params.get("value").cloned(),
             key_text: Vec::new(),

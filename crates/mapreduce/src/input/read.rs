@@ -19,6 +19,7 @@ use crate::input::split::{Chunk, Packing, Split};
 use crate::input::window::Window;
 use crate::input::{archive, decode, documents};
 use crate::keys;
+use crate::number::Number;
 
 /// The maximum bytes of one read.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -80,10 +81,20 @@ pub(crate) fn records(
 ) -> Result<u64> {
     let mut bytes = 0;
     for chunk in &split.0 {
-        bytes += match (cutter.format, cutter.dialect.separator) {
-            _ if keys::url::is_url(&chunk.path) => {
-                keys::read::records(chunk, memory_bytes / 2, cutter, each)?
+        let is_file = !keys::url::is_url(&chunk.path);
+        let needs_text_keys = is_file && cutter.needs_text_keys;
+        let each: &mut EachRecord<'_> = if needs_text_keys || chunk.notation.is_some() {
+            &mut |at, record| {
+                each(
+                    at,
+                    record.and_then(|record| checked(record, chunk, needs_text_keys)),
+                )
             }
+        } else {
+            &mut *each
+        };
+        bytes += match (cutter.format, cutter.dialect.separator) {
+            _ if !is_file => keys::read::records(chunk, memory_bytes / 2, cutter, each)?,
             (Format::Kv, Some(separator)) => rows(chunk, separator, memory_bytes, cutter, each)?,
             (Format::Whole, _) => whole_file(chunk, memory_bytes / 2, cutter, each)?,
             (Format::Json, _) => documents::read(chunk, memory_bytes, cutter, each)?,
@@ -97,6 +108,23 @@ pub(crate) fn records(
         };
     }
     Ok(bytes)
+}
+
+/// Fails if `count`, `sum` or their like would misread a record.
+fn checked<'a>(record: Record<'a>, chunk: &Chunk, needs_text_key: bool) -> Result<Record<'a>> {
+    if needs_text_key && !record.key.is_ascii() {
+        decode::utf8(record.key)?;
+    }
+    // The app reports a value that is no number.
+    if let Some(notation) = chunk.notation
+        && let Err(doubt) = notation.read(record.value.trim_ascii())
+        && Number::of_input(record.value).is_ok()
+    {
+        return Err(Error::bad_record(format!(
+            "{doubt} (only --app group has --decimal comma)"
+        )));
+    }
+    Ok(record)
 }
 
 pub(crate) fn open(chunk: &Chunk, dialect: &Dialect) -> Result<Box<dyn Read>> {

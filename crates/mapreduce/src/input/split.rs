@@ -16,26 +16,26 @@ use crate::input::kind::{Kind, ends_lines_with_return, refusal};
 use crate::input::name;
 use crate::input::source::{self, Head};
 use crate::input::stamp::Stamp;
+use crate::table::notation::Notation;
 use crate::table::read::Layout;
 
 /// The smallest default size of a split: a task costs a few milliseconds.
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
 /// The largest default size of a split, so that little work is lost with a worker.
 const SPLIT_BYTES_MAX: u64 = 64 << 20;
+/// The number of inputs that are sampled concurrently. An object store answers each request slowly.
+const SAMPLERS: usize = 16;
 /// The number of map tasks per worker. With several each, fast workers take over work from a slow one.
 const SPLITS_PER_WORKER: u64 = 4;
 
-/// A file's compression, as its first bytes show it.
+/// Whether a file can be cut, as its first bytes show it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Packing {
     /// Uncompressed text, which can be cut at any offset.
     Plain,
-    /// A gzip file, or several concatenated ones.
-    Gzip,
-    /// A zstd file, or several concatenated ones.
-    Zstd,
-    /// A file that cannot be cut, due to another compression, its encoding, its line ends or a JSON array.
+    /// A file that cannot be cut, due to its compression, its encoding, its line ends or a JSON array.
+    #[serde(alias = "gzip", alias = "zstd")]
     Other,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Chunk {
     /// The file's path, as the user named it.
     #[serde(with = "name")]
     pub(crate) path: PathBuf,
-    /// The file's compression. A compressed file cannot be cut, so its chunk is the whole file.
+    /// Unless this is `Plain`, the chunk is the whole file.
     pub(crate) packing: Packing,
     pub(crate) start: u64,
     /// The end offset, exclusive.
@@ -59,6 +59,9 @@ pub(crate) struct Chunk {
     /// The input's syntax, encoding and column positions, for the apps `group` and `join`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) layout: Option<Layout>,
+    /// The notation that each value must fit, for `sum` and its like; `None` if the decimal point is certain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) notation: Option<Notation>,
 }
 
 impl Chunk {
@@ -71,6 +74,7 @@ impl Chunk {
             stamp: None,
             member: None,
             layout: None,
+            notation: None,
         }
     }
 
@@ -147,6 +151,23 @@ pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Chunk>>
     Ok(wholes)
 }
 
+/// Calls `take` with each chunk, on several threads. Returns the results in order, or the first error.
+pub(crate) fn sample_each<T: Send>(
+    chunks: &[Chunk],
+    take: impl Fn(&Chunk) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    std::thread::scope(|scope| {
+        let shares = chunks.chunks(chunks.len().div_ceil(SAMPLERS).max(1));
+        let threads = shares
+            .map(|share| scope.spawn(|| Result::<Vec<_>>::from_iter(share.iter().map(&take))));
+        let mut samples = Vec::new();
+        for thread in threads.collect::<Vec<_>>() {
+            samples.extend(thread.join().expect("sampling does not panic")?);
+        }
+        Ok(samples)
+    })
+}
+
 /// Groups the inputs into map tasks: cuts large files, and packs small ones together.
 pub(crate) fn divide(wholes: Vec<Chunk>, plan: Plan) -> Vec<Split> {
     let total: u64 = wholes.iter().map(|chunk| chunk.end).sum();
@@ -202,9 +223,7 @@ fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Chunk>> {
     let mut chunk = Chunk::plain(path.to_owned(), head.stamp.size);
     chunk.stamp = Some(head.stamp);
     chunk.packing = match Kind::of(&head.bytes, dialect) {
-        Kind::Gzip => Packing::Gzip,
-        Kind::Zstd => Packing::Zstd,
-        Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
+        Kind::Gzip | Kind::Zstd | Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
         _ if is_array(&head.bytes) => Packing::Other,
         _ if dialect.is_bytes() => Packing::Plain,
         Kind::Text(None) if !ends_lines_with_return(&head.bytes) => Packing::Plain,

@@ -27,8 +27,6 @@ use crate::table::{join, names};
 
 /// Inputs up to this size give one output file by default: a second reducer would save almost no time.
 const ONE_FILE_BYTES_MAX: u64 = 64 << 20;
-/// The number of inputs that are sampled concurrently. An object store answers each request slowly.
-const SAMPLERS: usize = 16;
 /// The number of inputs on whose first rows the job is tried out before it really starts.
 const DRY_RUNS: usize = 32;
 
@@ -231,16 +229,7 @@ impl<'a> Planner<'a> {
             }
             Ok(sample)
         };
-        let mut samples = Vec::new();
-        std::thread::scope(|scope| -> Result<()> {
-            let shares = chunks.chunks(chunks.len().div_ceil(SAMPLERS));
-            let threads = shares
-                .map(|share| scope.spawn(|| share.iter().map(take).collect::<Result<Vec<_>>>()));
-            for thread in threads.collect::<Vec<_>>() {
-                samples.extend(thread.join().expect("sampling does not panic")?);
-            }
-            Ok(())
-        })?;
+        let mut samples = split::sample_each(&chunks, take)?;
         (0..sampler.wanted.len())
             .try_for_each(|column| find_column(sampler, &mut samples, column))?;
         sampler.progress.finish_and_clear();

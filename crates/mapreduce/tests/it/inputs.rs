@@ -290,6 +290,9 @@ fn text_that_is_not_utf8_stops_a_job_that_reads_it() {
         ("--app group --by city --sum n", "Győr,1"),
         ("--app wc", "Győr\t1"),
         ("--app wc --separator , --param value=1", "Győr\t1"),
+        ("--app count --separator , --header", "Győr\t1"),
+        ("--app sum --separator , --header", "Győr\t1"),
+        ("--app top-k --separator , --header", "Győr\t1"),
         ("--app indexer", "Győr\t1 in"),
         ("--app grep --param pattern=Gy.r", "in:000001400007\tGyőr,1"),
         ("--app grep --param pattern=ő", "in:000001400007\tGyőr,1"),
@@ -357,8 +360,8 @@ fn jobs_that_read_no_characters_pass_bytes_on() {
     for flags in [
         "--app sort",
         "--app distinct",
-        "--app count",
-        "--app sum",
+        "--app count --encoding bytes",
+        "--app sum --encoding bytes",
         "--map cat",
         "--app grep --param pattern=ll",
     ] {

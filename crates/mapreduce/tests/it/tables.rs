@@ -485,3 +485,48 @@ fn a_late_cell_stops_a_job_as_an_early_one_does() {
     late("1.200", "800.000|2.5");
     assert_eq!(place.result("--app group --sum v", &[])[0], "3202.5");
 }
+
+#[test]
+fn sum_doubts_a_point_in_every_row_and_in_strings_of_json() {
+    let place = TestDirectory::new();
+    let json = "--format json --param key=k --param value=v";
+    let documents = |values: &str| {
+        String::from_iter(
+            values
+                .split(' ')
+                .map(|v| format!("{{\"k\":\"a\",\"v\":{v}}}\n")),
+        )
+    };
+    for (text, flags, sum) in [
+        ("a\t800\n".repeat(5000) + "a\t1.200\n", "", "4000001.2"),
+        ("a\t1.200\n".repeat(5000) + "a\t800\n", "", "6800"),
+        (documents(r#""1.200" "800""#), json, "801.2"),
+        (documents(r#""1.200" 800 2.5"#), json, "803.7"),
+    ] {
+        place.file("in", text.as_bytes());
+        let flags = format!("{flags} --split-size 8K --app");
+        for app in ["sum", "min", "top-k"] {
+            assert_says(&place.error(&flags, &[app]), &["--decimal point"]);
+        }
+        let settled = ["sum", "--decimal", "point"];
+        assert_eq!(place.result(&flags, &settled), [format!("a\t{sum}")]);
+        place.job(&["--resume", "--output", "out", "--decimal", "point"]);
+    }
+    assert_says(
+        &place.error("--app group --sum v", &[]),
+        &["line 1", "--decimal"],
+    );
+    place.file("in", documents(r#"1.200 800 "2""#).as_bytes());
+    assert_eq!(place.result("--app group --sum v", &[])[0], "803.2");
+    assert_eq!(place.result(json, &["--app", "sum"]), ["a\t803.2"]);
+
+    for number in 0..120 {
+        place.file(&format!("many/{number}"), b"a\t2.5\na\t1.200\na\t800\n");
+    }
+    assert_eq!(place.result("--app sum --input many", &[]), ["a\t96444"]);
+    place.file("many/last", b"a\t1.200\na\t800\n");
+    assert_says(
+        &place.error("--app sum --input many", &[]),
+        &["many/last, line 1", "--decimal"],
+    );
+}

@@ -205,6 +205,38 @@ fn values_that_are_not_utf8_are_never_altered() {
 }
 
 #[test]
+fn a_point_that_may_group_thousands_in_stored_values_needs_a_flag() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
+    let client = &mut Client::connect(nodes[0].redis_port()).expect("a node");
+    let store = format!("kv://127.0.0.1:{}", nodes[0].redis_port());
+    let jobs = [
+        ("--app top-k --param k=1", "text", "text:c\t800\n"),
+        (
+            "--app sum --format json --param value=v",
+            "hash",
+            "\t803.7\n",
+        ),
+        ("--app group --sum v", "hash", "sum_v\n803.7\n"),
+    ];
+    for (second, is_ambiguous) in [("2.500", true), ("2.5", false)] {
+        for (id, value) in [("a", "1.200"), ("b", second), ("c", "800")] {
+            ask(client, &format!("SET text:{id} {value}"));
+            ask(client, &format!("HSET hash:{id} v {value}"));
+        }
+        for (flags, prefix, expected) in jobs {
+            let mut flags = format!("{flags} --input {store}/?match={prefix}:* --output out");
+            if is_ambiguous {
+                let error = run(&dir, &flags).expect_err(&flags);
+                assert!(error.contains("--decimal point"), "{error}");
+                flags += " --decimal point";
+            }
+            assert_eq!(run(&dir, &flags).as_deref(), Ok(expected));
+        }
+    }
+}
+
+#[test]
 fn a_report_waits_until_a_shard_has_room_for_its_view() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
