@@ -13,6 +13,7 @@ use crate::objects::output::Objects;
 use crate::shuffle::partition::Partitioner;
 use crate::table::plan::TableJob;
 use crate::table::query::Query;
+use crate::table::totals::Totals;
 
 /// The names, in a job's output, of the folder of logs and of the file of skipped bad records.
 pub(crate) const LOGS: &str = "_logs";
@@ -119,6 +120,7 @@ impl Job {
     pub(crate) fn cutter(&self) -> Cutter {
         let mut cutter = Cutter::new(self.format, self.dialect.clone(), &self.params);
         cutter.needs_text_keys = self.query.is_some() && !self.dialect.is_bytes();
+        cutter.totals = self.query.as_ref().map(Totals::new);
         cutter
     }
 

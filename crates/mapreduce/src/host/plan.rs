@@ -31,7 +31,12 @@ pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     let app = app_of(request, apps)?;
     let operation = app.and_then(|app| app.operation);
-    request.query.check(operation)?;
+    let names_fields = ["key", "value"]
+        .iter()
+        .any(|name| request.params.contains_key(*name));
+    request
+        .query
+        .check(app, names_fields || request.dialect.separator.is_some())?;
     let mut job = without_input(request, app)?;
     check_dialect(request, app, &job)?;
     Moments::during(|moments| match operation {

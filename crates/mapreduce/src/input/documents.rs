@@ -56,6 +56,11 @@ pub(crate) fn read(
             offset: offset + blank.len() as u64,
             line: Some(line + lines_in(blank)),
             text: &text,
+            is_last: rest
+                .strip_prefix(b",")
+                .unwrap_or(rest)
+                .trim_ascii_start()
+                .starts_with(b"]"),
         };
         let fail = |problem: &str| Err(Error::Lasting(format!("{at}: {problem}")));
         match (is_open, rest.first()) {
@@ -71,10 +76,7 @@ pub(crate) fn read(
             (true, None) => {
                 return fail("an element exceeds a quarter of --memory");
             }
-            (true, _) if !text.is_empty() => {
-                let pair = cutter.check_text(&text).and_then(|()| cutter.cut(&text));
-                each(&at, pair.map(|(key, value)| at.record(key, value)))?;
-            }
+            (true, _) if !text.is_empty() => cutter.pass(&at, false, each)?,
             _ => {}
         }
         (line, is_open) = (line + lines_in(element), rest.first() != Some(&b']'));

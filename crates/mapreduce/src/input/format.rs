@@ -11,7 +11,9 @@ use crate::app::App;
 use crate::error::{Error, Result};
 use crate::function::split_pair;
 use crate::input::cells::Cells;
+use crate::input::read::{EachRecord, RecordOrigin};
 use crate::input::{decode, json};
+use crate::table::totals::Totals;
 
 /// The format of all input files of a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -127,6 +129,8 @@ pub(crate) struct Cutter {
     pub(crate) needs_text: bool,
     /// True if the keys in files must be UTF-8, since a key in two encodings would get two results.
     pub(crate) needs_text_keys: bool,
+    /// If rows and documents that look like totals need a flag, what the flags say.
+    pub(crate) totals: Option<Totals>,
     /// The JSON field or the column number of the key; likewise for `value`.
     key: Option<String>,
     value: Option<String>,
@@ -141,6 +145,7 @@ impl Cutter {
             dialect,
             needs_text: false,
             needs_text_keys: false,
+            totals: None,
             key: params.get("key").cloned(),
             value: params.get("value").cloned(),
             key_text: Vec::new(),
@@ -177,14 +182,26 @@ impl Cutter {
         Ok(())
     }
 
-    /// Returns the key and the value of a line, or of a whole file.
+    /// Passes the record of a line or a document to `each`. `is_checked` says that it is known to be UTF-8.
     #[inline]
-    pub(crate) fn cut<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
-        match self.format {
-            Format::Lines | Format::Whole | Format::Table => Ok((&[], line)),
-            Format::Kv => Ok(split_pair(line)),
-            Format::Json => self.cut_document(line),
+    pub(super) fn pass(
+        &mut self,
+        at: &RecordOrigin<'_>,
+        is_checked: bool,
+        each: &mut EachRecord<'_>,
+    ) -> Result<()> {
+        if !is_checked && let Err(error) = self.check_text(at.text) {
+            return each(at, Err(error));
         }
+        let pair = match self.format {
+            Format::Lines | Format::Whole | Format::Table => Ok((&[][..], at.text)),
+            Format::Kv => Ok(split_pair(at.text)),
+            Format::Json => match self.cut_document(at.text, Some(at)) {
+                Err(Error::Abandoned) => return Ok(()),
+                pair => pair,
+            },
+        };
+        each(at, pair.map(|(key, value)| at.record(key, value)))
     }
 
     /// Returns true if the job's parameters name the field that becomes a record's key or value.
@@ -192,13 +209,24 @@ impl Cutter {
         self.key.is_some() || self.value.is_some()
     }
 
-    fn cut_document<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
+    /// Returns a document's key and value. If it has a place `in_file` and is a total that `--skip-totals`
+    /// leaves out, the error is [`Error::Abandoned`].
+    pub(crate) fn cut_document<'a>(
+        &'a mut self,
+        line: &'a [u8],
+        in_file: Option<&RecordOrigin<'_>>,
+    ) -> Result<(&'a [u8], &'a [u8])> {
         if !self.names_fields() {
             json::check(line)?;
             return Ok((&[], line));
         }
         let mut standard = Vec::new();
         let document = json::document(line, &mut standard)?;
+        if let (Some(totals), Some(at)) = (&mut self.totals, in_file)
+            && !totals.is_data_document(&document, at)?
+        {
+            return Err(Error::Abandoned);
+        }
         if let Some(path) = &self.key {
             self.key_text = json::field(&document, path)?;
         }
@@ -276,16 +304,19 @@ mod tests {
             .map(|(name, field)| (name.into(), field.into()));
         let mut cutter = Cutter::new(Format::Json, Dialect::default(), &params.into());
         let cut = cutter
-            .cut(br#"{"user":{"name":"ada\tl"},"bytes":12}"#)
+            .cut_document(br#"{"user":{"name":"ada\tl"},"bytes":12}"#, None)
             .expect("both fields");
         assert_eq!(cut, (&b"ada l"[..], &b"12"[..]));
-        assert_matches!(cutter.cut(b"{\"bytes\":1}"), Err(Error::BadRecord(_)));
-        assert_matches!(cutter.cut(b"{"), Err(Error::BadRecord(_)));
+        assert_matches!(
+            cutter.cut_document(b"{\"bytes\":1}", None),
+            Err(Error::BadRecord(_))
+        );
+        assert_matches!(cutter.cut_document(b"{", None), Err(Error::BadRecord(_)));
         let mut cutter = Cutter::new(Format::Json, Dialect::default(), &BTreeMap::new());
         assert_eq!(
-            cutter.cut(b"[1]").expect("a document"),
+            cutter.cut_document(b"[1]", None).expect("a document"),
             (&b""[..], &b"[1]"[..])
         );
-        assert!(cutter.cut(b"[1").is_err());
+        assert!(cutter.cut_document(b"[1", None).is_err());
     }
 }

@@ -20,10 +20,13 @@ use crate::input::window::Window;
 use crate::input::{archive, decode, documents};
 use crate::keys;
 use crate::number::Number;
+use crate::table::totals::may_have_label;
 
 /// The maximum bytes of one read.
 const READ_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES_MIN: usize = 64 << 10;
+/// A line counts as the last if at most this many blank bytes follow it.
+const BLANK_END_BYTES: usize = 256;
 
 /// The position of a record in its input, and its raw text.
 #[derive(Clone, Copy)]
@@ -33,6 +36,8 @@ pub(crate) struct RecordOrigin<'a> {
     /// The line number, from 1. Unknown in a chunk that begins in the middle of its file.
     pub(crate) line: Option<u64>,
     pub(crate) text: &'a [u8],
+    /// True for the last line or JSON document of a file.
+    pub(crate) is_last: bool,
 }
 
 impl<'a> RecordOrigin<'a> {
@@ -43,6 +48,7 @@ impl<'a> RecordOrigin<'a> {
             offset: 0,
             line: None,
             text,
+            is_last: false,
         }
     }
 
@@ -243,6 +249,15 @@ fn rows(
         if cutter.is_blank(at.text) {
             return Ok(());
         }
+        if let (Some(totals), Ok(cells)) = (&mut cutter.totals, rows.cells())
+            && (rows.is_near_end() || may_have_label(cells))
+        {
+            match totals.is_data(rows, source, cells.len()) {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
+                Err(doubt) => return each(&at, Err(doubt)),
+            }
+        }
         let pair = rows
             .cells()
             .and_then(|cells| cutter.cut_row(cells, separator));
@@ -302,6 +317,7 @@ pub(super) fn lines(
             offset,
             line,
             text,
+            is_last: false,
         };
         match window
             .line()
@@ -314,17 +330,24 @@ pub(super) fn lines(
                 from = from.min(window.offset());
             }
             Some(Ok((len, with_end))) => {
-                let text = &window.unread()[..len];
+                let (text, rest) = window.unread().split_at(len);
+                let is_last = rest.len() <= BLANK_END_BYTES && rest.trim_ascii().is_empty();
+                if is_last && !window.is_at_end() && !window.is_full() {
+                    window
+                        .read_ahead()
+                        .map_err(|error| failure(source, offset, error))?;
+                    continue;
+                }
                 let text = if is_bytes { text } else { clean(text) };
                 if offset >= header_end && !cutter.is_blank(text) {
-                    let at = origin(text);
-                    let pair = if offset + len as u64 <= checked {
-                        cutter.cut(text)
-                    } else {
+                    if offset + len as u64 > checked {
                         checked = offset + Encoding::utf8_valid_up_to(window.unread()) as u64;
-                        cutter.check_text(text).and_then(|()| cutter.cut(text))
+                    }
+                    let at = RecordOrigin {
+                        is_last,
+                        ..origin(text)
                     };
-                    each(&at, pair.map(|(key, value)| at.record(key, value)))?;
+                    cutter.pass(&at, offset + len as u64 <= checked, each)?;
                 }
                 window.consume(with_end);
             }

@@ -150,6 +150,7 @@ impl Rows {
             offset: self.window.offset(),
             line: self.line,
             text: read::clean(text.strip_suffix(b"\n").unwrap_or(text)),
+            is_last: false,
         }
     }
 

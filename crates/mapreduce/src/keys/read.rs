@@ -67,9 +67,9 @@ pub(crate) fn records(
             Format::Kv => Ok((key, &value[..])),
             Format::Json if entry.type_name == b"hash" && cutter.names_fields() => {
                 line = object_of(entry.value);
-                cutter.cut(&line)
+                cutter.cut_document(&line, None)
             }
-            Format::Json => cutter.cut(&value),
+            Format::Json => cutter.cut_document(&value, None),
             Format::Lines | Format::Whole | Format::Table => {
                 line = [key, &b"\t"[..], &value].concat();
                 Ok((&b""[..], &line[..]))

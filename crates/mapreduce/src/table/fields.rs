@@ -54,7 +54,7 @@ impl<'a> Fields<'a> {
             (b"string" | b"ReJSON-RL", Reply::Bulk(Some(text)))
                 if text.trim_ascii_start().starts_with(b"{") =>
             {
-                self.read_json(text, Some(entry))
+                self.read_json(&json::document(text, &mut Vec::new())?, Some(entry))
             }
             (b"hash", Reply::Array(items)) => {
                 self.read_hash(items, entry);
@@ -68,13 +68,15 @@ impl<'a> Fields<'a> {
         }
     }
 
-    pub(super) fn read_json(&mut self, text: &[u8], entry: Option<&Entry<'_>>) -> Result<()> {
-        let mut standard = Vec::new();
-        let fields = json::document(text, &mut standard)?;
-        self.begin(&fields);
+    pub(super) fn read_json(
+        &mut self,
+        fields: &json::Object<'_>,
+        entry: Option<&Entry<'_>>,
+    ) -> Result<()> {
+        self.begin(fields);
         for column in self.columns {
             let Some(value) =
-                json::find_nested(&fields, &column.name, &|object, name| find(object, name))?
+                json::find_nested(fields, &column.name, &|object, name| find(object, name))?
             else {
                 self.push_missing(&column.name, entry);
                 continue;

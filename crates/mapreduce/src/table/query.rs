@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::app::App;
 use crate::error::{Error, Result};
 use crate::input::csv::split_line;
 use crate::table::dates::DateOrder;
@@ -71,7 +72,7 @@ pub(crate) struct Query {
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) as_text: Vec<String>,
-    /// Leave out the rows of totals and subtotals in CSV files, and the footnotes at their ends
+    /// Leave out the rows of totals and subtotals in files, and the footnotes at their ends
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skip_totals: bool,
@@ -111,11 +112,16 @@ impl Query {
         }
     }
 
-    /// Refuses flags that do not apply to `operation`, which is `None` for any job other than `group` or
-    /// `join`.
-    pub(crate) fn check(&self, operation: Option<Operation>) -> Result<()> {
+    /// Refuses flags that do not apply to `app`, which is `None` for shell commands. `has_columns` says that
+    /// the other flags name a separator or JSON fields.
+    pub(crate) fn check(&self, app: Option<&App>, has_columns: bool) -> Result<()> {
         let (group, join) = (Operation::Group, Operation::Join);
-        let reads_points = operation.is_none() && self.decimal == Some(Notation::Point);
+        let (operation, aggregates) = (
+            app.and_then(|app| app.operation),
+            app.is_some_and(App::aggregates),
+        );
+        let reads_points = aggregates && self.decimal == Some(Notation::Point);
+        let has_totals = aggregates && has_columns;
         let flags = [
             ("--by", !self.by.is_empty(), group),
             ("--count", !self.count.is_empty(), group),
@@ -141,8 +147,8 @@ impl Query {
         for (flag, is_given) in [
             ("--output-format", self.output_format.is_some()),
             ("--null", !self.nulls.is_empty()),
-            ("--skip-totals", self.skip_totals),
-            ("--keep-totals", self.keep_totals),
+            ("--skip-totals", self.skip_totals && !has_totals),
+            ("--keep-totals", self.keep_totals && !has_totals),
         ] {
             if is_given && operation.is_none() {
                 return Err(Error::new(format!(

@@ -5,18 +5,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::input::cells::Cells;
-use crate::input::documents;
 use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::read::RecordOrigin;
 use crate::input::rows::Body;
 use crate::input::split::Chunk;
+use crate::input::{documents, json};
 use crate::keys;
 use crate::table::dates::DateOrder;
 use crate::table::fields::Fields;
 use crate::table::notation::Notation;
 use crate::table::query::Query;
 use crate::table::row::{Column, Row};
-use crate::table::totals::{Totals, may_be_label};
+use crate::table::totals::{Totals, may_have_label};
 
 /// The format of one input of a table: its syntax, encoding, number notation and column positions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -70,8 +70,7 @@ impl CsvShape {
         cells.len() == self.width
             && !first.is_empty()
             && !self.header.as_ref().is_some_and(is_name)
-            && !may_be_label(first)
-            && !may_be_label(cells.get(1).text)
+            && !may_have_label(cells)
     }
 
     /// Returns true for an empty row and for a repeated header.
@@ -138,28 +137,17 @@ impl<'a> TableReader<'a> {
             encoding: layout.encoding.clone(),
             ..Dialect::default()
         };
-        let (columns, fields) = (self.columns, &mut self.fields);
         match &layout.syntax {
             Syntax::Csv(shape) => self.read_csv(chunk, layout, shape, &dialect, visitor),
             Syntax::Json => {
                 let mut cutter = Cutter::new(Format::Lines, dialect, &[].into());
-                documents::read(
-                    chunk,
-                    self.memory_bytes,
-                    &mut cutter,
-                    &mut |location, record| {
-                        if location.text.trim_ascii().is_empty() {
-                            return Ok(());
-                        }
-                        record
-                            .and_then(|record| fields.read_json(record.value, None))
-                            .and_then(|()| visitor.row(&layout.row(columns, fields.cells())))
-                            .or_else(|error| visitor.failed(location, error))
-                    },
-                )
+                documents::read(chunk, self.memory_bytes, &mut cutter, &mut |at, record| {
+                    let visited = record.and_then(|_| self.visit_document(at, layout, visitor));
+                    visited.or_else(|error| visitor.failed(at, error))
+                })
             }
             Syntax::Keys => {
-                let mut bytes = 0;
+                let (columns, fields, mut bytes) = (self.columns, &mut self.fields, 0);
                 keys::read::entries(chunk, |entry| {
                     bytes += entry.bytes();
                     let read = fields.read_key(entry);
@@ -171,6 +159,26 @@ impl<'a> TableReader<'a> {
                 })?;
                 Ok(bytes)
             }
+        }
+    }
+
+    fn visit_document(
+        &mut self,
+        at: &RecordOrigin<'_>,
+        layout: &Layout,
+        visitor: &mut impl Visitor,
+    ) -> Result<()> {
+        if at.text.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        let mut standard = Vec::new();
+        let document = json::document(at.text, &mut standard)?;
+        self.fields.read_json(&document, None)?;
+        let row = layout.row(self.columns, self.fields.cells());
+        match self.totals.is_data_document(&document, at) {
+            Ok(true) => visitor.row(&row),
+            Err(doubt) if visitor.wants(&row) => Err(doubt),
+            _ => Ok(()),
         }
     }
 

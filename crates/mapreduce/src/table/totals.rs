@@ -5,6 +5,8 @@
 
 use crate::error::{Error, Result};
 use crate::input::cells::Cells;
+use crate::input::json::{self, Object};
+use crate::input::read::RecordOrigin;
 use crate::input::rows::Rows;
 use crate::table::nulls::is_common_placeholder;
 use crate::table::query::Query;
@@ -85,7 +87,7 @@ enum Extra {
     Footnote,
 }
 
-/// Applies `--skip-totals` and `--keep-totals` to the rows of CSV files.
+/// Applies `--skip-totals` and `--keep-totals` to the rows of files.
 pub(crate) struct Totals {
     skips: bool,
     keeps: bool,
@@ -94,7 +96,7 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    pub(super) fn new(query: &Query) -> Self {
+    pub(crate) fn new(query: &Query) -> Self {
         Self {
             skips: query.skip_totals,
             keeps: query.keep_totals,
@@ -107,11 +109,42 @@ impl Totals {
     /// # Errors
     /// If the row looks like a total or a footnote, and no flag says what to do with it.
     #[cold]
-    pub(super) fn is_data(&mut self, rows: &Rows, source: &str, width: usize) -> Result<bool> {
-        let what = match classify(rows, rows.cells()?, width) {
+    pub(crate) fn is_data(&mut self, rows: &Rows, source: &str, width: usize) -> Result<bool> {
+        self.settle(classify(rows, rows.cells()?, width), &rows.origin(source))
+    }
+
+    /// Does the same for a JSON document. Its fields have no order, so any of them may hold the label.
+    pub(crate) fn is_data_document(
+        &mut self,
+        fields: &Object<'_>,
+        at: &RecordOrigin<'_>,
+    ) -> Result<bool> {
+        let may_have_label = fields.iter().any(|(_, value)| {
+            matches!(value.get().as_bytes(), [b'"', text @ .., b'"'] if may_be_label(text) || text.starts_with(b"\\u"))
+        });
+        if !may_have_label {
+            return Ok(true);
+        }
+        let texts = Vec::from_iter(
+            fields
+                .iter()
+                .filter_map(|(_, value)| json::content(value).ok()),
+        );
+        let texts = || texts.iter().map(|text| text.as_bytes());
+        let has_only_amounts = || texts().all(|text| is_amount(text) || is_filler(text));
+        let extra = if texts().any(is_bare_label) {
+            (at.is_last || has_only_amounts()).then_some(Extra::Total)
+        } else {
+            (texts().take(2).any(is_label) && (at.is_last || has_only_amounts()))
+                .then_some(Extra::NameOrTotal)
+        };
+        self.settle(extra.filter(|_| texts().any(is_amount)), at)
+    }
+
+    fn settle(&mut self, extra: Option<Extra>, at: &RecordOrigin<'_>) -> Result<bool> {
+        let what = match extra {
             Some(Extra::Total | Extra::Footnote) if self.skips => {
-                let first = || (rows.origin(source).to_string(), 0);
-                self.skipped.get_or_insert_with(first).1 += 1;
+                self.skipped.get_or_insert_with(|| (at.to_string(), 0)).1 += 1;
                 return Ok(false);
             }
             None => return Ok(true),
@@ -133,9 +166,14 @@ impl Totals {
     }
 }
 
-/// A fast pre-check for a total's label: false for nearly every other text, and cheap enough for every row.
+/// A fast pre-check for a total: false for nearly every other row, and cheap enough for all.
 #[inline(always)]
-pub(super) fn may_be_label(text: &[u8]) -> bool {
+pub(crate) fn may_have_label(cells: Cells<'_>) -> bool {
+    may_be_label(cells.get(0).text) || may_be_label(cells.get(1).text)
+}
+
+#[inline(always)]
+fn may_be_label(text: &[u8]) -> bool {
     /// For each hash of three bytes: whether one of `LABEL_WORDS` begins with them, and whether one ends with
     /// them.
     static ENDS: [[bool; 2]; 1 << 12] = {
@@ -175,7 +213,9 @@ fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
     } else if rows.is_near_end() && is_note(cells, width) && is_last() {
         Some(Extra::Footnote)
     } else {
-        (is_total(cells, is_label) || filled(cells).any(is_bare_label) && has_amount() && is_last())
+        let has_label =
+            filled(cells).next().is_some_and(is_label) || filled(cells).any(is_bare_label);
+        (is_total(cells, is_label) || has_label && has_amount() && is_last())
             .then_some(Extra::NameOrTotal)
     }
 }
@@ -194,16 +234,17 @@ fn is_total(cells: Cells<'_>, accepts_label: fn(&[u8]) -> bool) -> bool {
     let first = cells.texts().take_while(|text| text.is_empty()).count();
     [first, 1].into_iter().any(|at| {
         let rest = || cells.texts().skip(at + 1);
-        let is_filler = |text: &[u8]| {
-            text.is_empty()
-                || is_common_placeholder(text)
-                || text.eq_ignore_ascii_case(b"all")
-                || is_label(text)
-        };
         accepts_label(cells.get(at).text)
             && rest().any(is_amount)
             && rest().all(|text| is_amount(text) || is_filler(text))
     })
+}
+
+fn is_filler(text: &[u8]) -> bool {
+    text.is_empty()
+        || is_common_placeholder(text)
+        || text.eq_ignore_ascii_case(b"all")
+        || is_label(text)
 }
 
 fn is_label(text: &[u8]) -> bool {

@@ -72,7 +72,11 @@ impl Task<'_> {
             cutter.needs_text =
                 !cutter.dialect.is_bytes() && (self.app(name)?.needs_text)(&self.setup());
         }
-        records(split, &mut cutter, self.job.memory_bytes as usize, each)
+        let bytes = records(split, &mut cutter, self.job.memory_bytes as usize, each)?;
+        if let Some(note) = cutter.totals.and_then(|totals| totals.note()) {
+            self.pulse.log().warn(&note);
+        }
+        Ok(bytes)
     }
 
     /// Maps the records of a split, except the `culprits` on which the command is known to fail.

@@ -73,6 +73,64 @@ fn totals_and_footnotes_stop_a_job_unless_they_are_kept_or_skipped() {
 }
 
 #[test]
+fn totals_in_json_and_in_sum_need_a_flag_too() {
+    let rows = r#"{"k":"a","unit":"EUR","v":1}
+        {"k":"b","unit":"EUR","v":2}"#;
+    let sum = "--app sum --format json --param value=v";
+    for total in [
+        r#"{"k":"Total","v":3}"#,
+        r#"{"v":"3","unit":null,"k":"Grand Total"}"#,
+        r#"{"k":"TOTAL","unit":"EUR","v":3}"#,
+        r#"{"k":"\u0418\u0442\u043e\u0433\u043e","v":3}"#,
+    ] {
+        let lines = format!("{rows}\n{total}");
+        for text in [
+            format!("[{}]", lines.replace('\n', ",\n")),
+            format!("[{},\n]", lines.replace('\n', ",\n")),
+            format!("{lines}\r\n\r\n"),
+            lines,
+        ] {
+            let place = table(&text);
+            for flags in [
+                "--app group --sum v",
+                sum,
+                "--app join --on k --input in in",
+            ] {
+                assert_says(&place.error(flags, &[]), &["line 3", "--skip-totals"]);
+            }
+            for (flag, expected) in [("--skip-totals", "3"), ("--keep-totals", "6")] {
+                assert_eq!(
+                    group(&text, &format!("--sum v --split-size 40 {flag}")).0,
+                    expected
+                );
+                assert_eq!(place.result(sum, &[flag]), [format!("\t{expected}")]);
+            }
+        }
+    }
+    let company = format!("{{\"k\":\"Total\",\"unit\":\"EUR\",\"v\":4}}\n{rows}");
+    assert_eq!(
+        group(&company, "--sum v --split-size 9"),
+        ("7".into(), String::new())
+    );
+    let subtotal = format!("{rows}\n{{\"k\":\"Subtotal\",\"v\":3}}\n{rows}");
+    assert_eq!(group(&subtotal, "--sum v --skip-totals").0, "6");
+    assert_eq!(group(&subtotal, "--sum v --where k!=Subtotal").0, "6");
+
+    let place = table("k,unit,v\na,EUR,1\nb,EUR,2\nTotal,EUR,3\n");
+    let sum = "--app sum --separator , --header --param key=2 --param value=3";
+    assert_says(&place.error(sum, &[]), &["line 4", "--skip-totals"]);
+    assert_eq!(place.result(sum, &["--skip-totals"]), ["EUR\t3"]);
+    for text in [
+        "k,unit,v\na,EUR,1\nTotal sales,EUR,1\n",
+        &format!("{rows}\n{{\"k\":\"Total sales\",\"unit\":\"EUR\",\"v\":3}}"),
+    ] {
+        let error = table(text).error("--app group --sum v", &[]);
+        assert_says(&error, &["line 3", "--keep-totals"]);
+    }
+    assert_eq!(table("total\t5\n").result("--app top-k", &[]), ["total\t5"]);
+}
+
+#[test]
 fn data_that_resembles_totals_or_footnotes_stays() {
     let text = "k,land,v\nTotal,France,1\nNote: a film,,\nSummer,,2\nsource:1,,3\nNew York,,\n";
     assert_eq!(
