@@ -1,6 +1,6 @@
 //! Checks the first rows of the inputs of `count`, `sum` and their like, which would misread some tables.
 
-use crate::error::{Error, Result, warn};
+use crate::error::{Error, Result};
 use crate::function::{Record, split_pair};
 use crate::host::Request;
 use crate::host::plan::place;
@@ -104,7 +104,10 @@ fn check_table(request: &Request, job: &Job, chunk: &Chunk) -> Result<()> {
         (chunk.name(), Vec::new(), Vec::new(), Vec::new());
     read(chunk, job, TABLE_ROWS, |at, record| {
         lines.push(at.text.to_vec());
-        values.push(record.value.to_vec());
+        let cells = String::from_utf8_lossy(record.value);
+        values.push(Vec::from_iter(
+            cells.split('\t').map(|cell| cell.trim().to_owned()),
+        ));
         numbers.extend(at.line);
     });
     if request.format.is_none() && request.dialect.separator.is_none() {
@@ -126,13 +129,15 @@ fn check_table(request: &Request, job: &Job, chunk: &Chunk) -> Result<()> {
             )));
         }
     }
-    if let Some(line) = numbers[..table::suspected_titles(&values)].last() {
-        let doubt = format!("{name}, line {line} looks like titles: say --header {line}");
-        match request.dialect.header {
-            None => return Err(Error::new(format!("{doubt}, or --header 0 to count them"))),
-            Some(0) => {}
-            Some(_) => warn(&doubt),
-        }
-    }
-    Ok(())
+    let Some(line) = numbers[..table::suspected_titles(&values)].last() else {
+        return Ok(());
+    };
+    let flag = match request.dialect.header {
+        None => "--header 0",
+        Some(1..) if request.format.is_none() => "--format kv",
+        Some(_) => return Ok(()),
+    };
+    Err(Error::new(format!(
+        "{name}, line {line} looks like titles or units: say --header {line}, or {flag} to count it"
+    )))
 }

@@ -1,17 +1,11 @@
-//! Detects that a file which is read as KEY TAB VALUE is a table with another separator, or with a header.
+//! Notices that a table's first rows would be misread: they have another separator, or are titles or units.
 
 use crate::input::csv::split_line;
 use crate::number::Number;
+use crate::table::nulls::is_common_placeholder;
+use crate::table::profile::is_value;
 
 pub(crate) const SEPARATORS: [u8; 3] = *b";|,";
-/// The placeholders that may stand for a missing number.
-const NO_NUMBERS: [&str; 12] = [
-    "na", "n/a", "#n/a", "<na>", "nan", "null", "\\n", "nil", "none", "unknown", "inf", "-inf",
-];
-
-fn is_number(text: &[u8]) -> bool {
-    Number::of_input(text).is_ok()
-}
 
 /// Returns the likely cell separator if a file's first lines look like a table with numbers, but have no
 /// tabs.
@@ -22,7 +16,11 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
             .filter(|line| is_csv || !matches!(line[..], [b'{', .., b'}'] | [b'[', .., b']']))
             .filter_map(|line| split_line(line, *separator));
         let rows = rows.filter(|row| {
-            row.len() > 1 && (is_csv || row.iter().any(|text| is_number(text.as_bytes())))
+            row.len() > 1
+                && (is_csv
+                    || row
+                        .iter()
+                        .any(|text| Number::of_input(text.as_bytes()).is_ok()))
         });
         rows.count() * 2 > lines.len()
     };
@@ -34,26 +32,22 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
         .map(char::from)
 }
 
-/// Returns how many leading lines look like a header: they have only words, and later lines have numbers.
-pub(crate) fn suspected_titles(values: &[Vec<u8>]) -> usize {
-    let has_number = |value: &Vec<u8>| value.split(|byte| *byte == b'\t').any(is_number);
-    let above = values.iter().take_while(|value| !has_number(value)).count();
-    let has_title = |value: &Vec<u8>| value.split(|byte| *byte == b'\t').any(is_title);
-    let is_data = |value: &Vec<u8>| has_number(value) || !has_title(value);
-    let titles = values[..above]
+/// Returns how many leading rows look like titles or units: they have no number or date, and have a word
+/// above a column of numbers or dates.
+pub(crate) fn suspected_titles(rows: &[Vec<String>]) -> usize {
+    let is_data = |cell: &String| is_value(cell.as_bytes()) || cell.parse::<f64>().is_ok();
+    let is_word = |cell: &String| {
+        !cell.is_empty() && !is_common_placeholder(cell.as_bytes()) && !is_data(cell)
+    };
+    let has_data = |row: &Vec<String>| row.iter().any(is_data);
+    let (above, below) = rows.split_at(rows.iter().position(has_data).unwrap_or(0));
+    let is_title = |(at, cell): (usize, &String)| {
+        let column = || below.iter().filter_map(|row| row.get(at));
+        is_word(cell) && column().any(is_data) && !column().any(is_word)
+    };
+    let last = above
         .iter()
-        .rposition(has_title)
-        .map_or(0, |last| last + 1);
-    let numbers = values.iter().filter(|value| has_number(value)).count();
-    if titles < numbers && values[titles..].iter().all(is_data) {
-        titles
-    } else {
-        0
-    }
-}
-
-fn is_title(column: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(column.trim_ascii()).to_lowercase();
-    text.contains(|letter: char| letter.is_alphabetic() || letter == char::REPLACEMENT_CHARACTER)
-        && !NO_NUMBERS.contains(&text.as_str())
+        .rposition(|row| row.iter().enumerate().any(is_title));
+    last.filter(|last| *last < below.len())
+        .map_or(0, |last| last + 1)
 }

@@ -15,6 +15,7 @@ use crate::input::read::{self, clean};
 use crate::input::rows::{MULTILINE_BYTES_MAX, Rows};
 use crate::input::source::failure;
 use crate::input::split::Chunk;
+use crate::input::table::suspected_titles;
 use crate::table::names;
 use crate::table::read::{CsvShape, Syntax, checksum};
 use crate::table::row::Column;
@@ -148,6 +149,7 @@ fn csv(
     let mut shape = CsvShape {
         separator,
         body: 0,
+        units_end: 0,
         width,
         header: None,
     };
@@ -158,6 +160,7 @@ fn csv(
         }
         titles.clone_from_slice(&header.cells[..width]);
         shape.body = header.end;
+        shape.units_end = units_end(&rows[1..], wanted);
         shape.header = (width > 1).then(|| (titles[0].clone(), checksum(&header.cells)));
     }
     // If the flags name no column, only its look confirms the header.
@@ -170,6 +173,24 @@ fn csv(
     let names = column_names(&titles, wanted)
         .map_err(|error| Error::new(format!("{location}: {error}")))?;
     Ok((Syntax::Csv(shape), names))
+}
+
+/// Returns the end of the rows of units with which `rows` begin, or 0.
+fn units_end(rows: &[FrontRow], wanted: &[Column]) -> u64 {
+    let is_null = |cell: &str| {
+        wanted
+            .iter()
+            .any(|column| column.nulls.contains(cell.as_bytes()))
+    };
+    let mut cells = Vec::from_iter(rows.iter().map(|row| row.cells.clone()));
+    cells
+        .iter_mut()
+        .flatten()
+        .filter(|cell| is_null(cell))
+        .for_each(String::clear);
+    rows[..suspected_titles(&cells)]
+        .last()
+        .map_or(0, |row| row.end)
 }
 
 fn front_rows(text: &[u8], separator: u8, first_line: u64) -> Vec<FrontRow> {

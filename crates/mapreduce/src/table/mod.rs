@@ -15,7 +15,7 @@ pub(crate) mod join;
 mod key;
 pub(crate) mod names;
 pub(crate) mod notation;
-mod nulls;
+pub(crate) mod nulls;
 pub(crate) mod output;
 pub(crate) mod plan;
 pub(crate) mod profile;

@@ -15,7 +15,7 @@ const COMMON: [&str; 25] = [
 /// MySQL's missing date. A time may follow it.
 const ZERO_DATE: &[u8] = b"0000-00-00";
 
-pub(super) fn is_common_placeholder(text: &[u8]) -> bool {
+pub(crate) fn is_common_placeholder(text: &[u8]) -> bool {
     let text = text.trim_ascii();
     text.starts_with(ZERO_DATE)
         || COMMON

@@ -72,11 +72,12 @@ pub(crate) struct Query {
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) as_text: Vec<String>,
-    /// Leave out the rows of totals and subtotals in files, and the footnotes at their ends
+    /// Leave out the rows of totals and subtotals in files, the units below their headers, and the footnotes
+    /// at their ends
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skip_totals: bool,
-    /// Read rows that look like totals or footnotes as data, unless --skip-totals leaves them out
+    /// Read rows that look like totals, units or footnotes as data, unless --skip-totals leaves them out
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) keep_totals: bool,

@@ -16,7 +16,7 @@ use crate::table::fields::Fields;
 use crate::table::notation::Notation;
 use crate::table::query::Query;
 use crate::table::row::{Column, Row};
-use crate::table::totals::{Totals, may_have_label};
+use crate::table::totals::{Extra, Totals, may_have_label};
 
 /// The format of one input of a table: its syntax, encoding, number notation and column positions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -48,6 +48,9 @@ pub(super) struct CsvShape {
     pub(super) separator: u8,
     /// The byte offset at which the data rows begin, after the header row.
     pub(super) body: u64,
+    /// The offset up to which the rows look like units or further titles; 0 if none does.
+    #[serde(default)]
+    pub(super) units_end: u64,
     /// The number of cells in a row. A row may have more if the extra ones are empty.
     pub(super) width: usize,
     /// The first column name in the header row, and the [`checksum`] of all its names. They identify repeated
@@ -199,11 +202,18 @@ impl<'a> TableReader<'a> {
         body.read(chunk, self.memory_bytes, |rows| {
             let visited = rows.cells().and_then(|cells| {
                 let row = layout.row(self.columns, cells);
-                if rows.is_near_end() || !shape.is_ordinary(cells) {
+                let has_units = rows.end() <= shape.units_end;
+                if has_units || rows.is_near_end() || !shape.is_ordinary(cells) {
                     if shape.is_filler(cells) {
                         return Ok(());
                     }
-                    match self.totals.is_data(rows, &source, shape.width) {
+                    let is_data = match has_units {
+                        true => self
+                            .totals
+                            .settle(Some(Extra::Units), &rows.origin(&source)),
+                        false => self.totals.is_data(rows, &source, shape.width),
+                    };
+                    match is_data {
                         Ok(true) => shape.check_width(cells)?,
                         Err(doubt) if visitor.wants(&row) => return Err(doubt),
                         _ => return Ok(()),

@@ -1,4 +1,4 @@
-//! Rows of a report that are not data: totals, subtotals and footnotes.
+//! Rows of a report that are not data: totals, subtotals, units and footnotes.
 //!
 //! A row is judged by its own cells and by the rows after it, never by earlier rows. So the result does not
 //! depend on where a file is split. Data can look like any of them, so only a flag settles such a row.
@@ -80,11 +80,13 @@ const SENTENCE_WORDS: usize = 5;
 
 /// Why a row does not look like data.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extra {
+pub(super) enum Extra {
     Total,
     /// The label has other words too, as in `Oslo Total` or `Dim Sum`. Even `--skip-totals` leaves it open.
     NameOrTotal,
     Footnote,
+    /// A row below the header with words above columns of numbers, such as `kg`.
+    Units,
 }
 
 /// Applies `--skip-totals` and `--keep-totals` to the rows of files.
@@ -141,9 +143,9 @@ impl Totals {
         self.settle(extra.filter(|_| texts().any(is_amount)), at)
     }
 
-    fn settle(&mut self, extra: Option<Extra>, at: &RecordOrigin<'_>) -> Result<bool> {
+    pub(super) fn settle(&mut self, extra: Option<Extra>, at: &RecordOrigin<'_>) -> Result<bool> {
         let what = match extra {
-            Some(Extra::Total | Extra::Footnote) if self.skips => {
+            Some(Extra::Total | Extra::Footnote | Extra::Units) if self.skips => {
                 self.skipped.get_or_insert_with(|| (at.to_string(), 0)).1 += 1;
                 return Ok(false);
             }
@@ -151,6 +153,7 @@ impl Totals {
             Some(_) if self.keeps => return Ok(true),
             Some(Extra::Total) => "a row of totals: --skip-totals leaves",
             Some(Extra::Footnote) => "a footnote: --skip-totals leaves",
+            Some(Extra::Units) => "a row of units or titles: --skip-totals leaves",
             Some(Extra::NameOrTotal) => "a name or a total: --where or --skip-bad N leaves",
         };
         Err(Error::bad_record(format!(
@@ -161,7 +164,7 @@ impl Totals {
     pub(crate) fn note(&self) -> Option<String> {
         let (first, count) = self.skipped.as_ref()?;
         Some(format!(
-            "{first} is left out as a total or a footnote ({count} in this task)"
+            "{first} is left out by --skip-totals ({count} in this task)"
         ))
     }
 }

@@ -110,10 +110,10 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
         &place.error("--app count --header", &[]),
         &["--separator tab"],
     );
-    let said = place
-        .attempt("--app count --header --separator tab", &[])
-        .stderr;
-    assert_says(&String::from_utf8_lossy(&said), &["--header 2"]);
+    let count = "--app count --separator tab --header";
+    assert_says(&place.error(count, &[]), &["--header 2", "--format kv"]);
+    assert_eq!(place.result(count, &["2"]), ["a\t1", "b\t1"]);
+    assert_eq!(place.result(count, &["--format", "kv"]).len(), 3);
     place.file("in", windows.as_bytes());
     assert_eq!(
         place

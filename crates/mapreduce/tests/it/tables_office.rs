@@ -131,6 +131,35 @@ fn totals_in_json_and_in_sum_need_a_flag_too() {
 }
 
 #[test]
+fn a_row_of_units_needs_a_flag() {
+    for text in [
+        "k,v\n,kg\na,1\nb,2\n",
+        "k;v;day\nname;1000 m2;yyyy-mm-dd\n\na;1;2024-01-31\nb;2;2024-02-01\n",
+        "k,v\r\n-,[%]\r\ntext,number\r\na,1\r\nb,2\r\n",
+    ] {
+        for flags in ["group --count", "group --by k", "join --on k --input in in"] {
+            let error = table(text).error(&format!("--app {flags}"), &[]);
+            assert_says(&error, &["line 2", "units", "--skip-totals"]);
+        }
+        assert_eq!(
+            group(text, "--count --sum v --skip-totals --split-size 5").0,
+            "2,3"
+        );
+    }
+    let text = "k,v\nann,absent\nbob,3\n";
+    for flag in ["--keep-totals", "--null absent"] {
+        assert_eq!(group(text, &format!("--by k {flag}")).0, "ann bob");
+    }
+    for text in [
+        "k,v\na,\nb,1\nc,2\n",
+        "k,v\na,NA\nb,1\nc,2\n",
+        "k,v\na,x\nb,1\nc,y\n",
+    ] {
+        assert_eq!(group(text, "--count").0, "3");
+    }
+}
+
+#[test]
 fn data_that_resembles_totals_or_footnotes_stays() {
     let text = "k,land,v\nTotal,France,1\nNote: a film,,\nSummer,,2\nsource:1,,3\nNew York,,\n";
     assert_eq!(
