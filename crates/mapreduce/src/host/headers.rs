@@ -1,15 +1,15 @@
 //! Compares headers: a job that selects columns by number needs them at the same position in every file.
 
-use crate::error::{Error, Result, warn};
+use crate::error::{Error, Result};
 use crate::input::csv::split_line;
 use crate::input::format::{Format, column_index};
 use crate::input::read::header;
 use crate::job::Job;
 use crate::table::names;
 
-/// Fails if a column that the job uses is at different positions in the input files' headers. Only warns if
-/// the column is named differently. `reads_values` is false for a job that uses only the key column.
-pub(super) fn compare(job: &Job, reads_values: bool) -> Result<()> {
+/// Fails if a column that the job uses is at different positions in the input files' headers, or has different
+/// names unless `allows_renaming`. `reads_values` is false for a job that uses only the key column.
+pub(super) fn compare(job: &Job, reads_values: bool, allows_renaming: bool) -> Result<()> {
     if job.format != Format::Kv {
         return Ok(());
     }
@@ -24,7 +24,7 @@ pub(super) fn compare(job: &Job, reads_values: bool) -> Result<()> {
     let (key, value) = (chosen("key").unwrap_or(0), chosen("value"));
     let is_used =
         |at: &usize| *at == key || (reads_values && value.is_none_or(|value| *at == value));
-    let (cutter, mut first, mut renamed) = (job.cutter(), None, None);
+    let (cutter, mut first) = (job.cutter(), None);
     let chunks = job.splits.iter().flat_map(|split| &split.0);
     for chunk in chunks.filter(|chunk| chunk.start == 0) {
         let (_, line) = header(chunk, &cutter)?;
@@ -38,28 +38,22 @@ pub(super) fn compare(job: &Job, reads_values: bool) -> Result<()> {
         let (file, expected) = first.get_or_insert_with(|| (chunk.name(), titles.clone()));
         for at in (0..titles.len().min(expected.len())).filter(is_used) {
             let (one, other) = (&expected[at], &titles[at]);
-            if names::same(one, other) {
-                continue;
-            }
-            let (number, name) = (at + 1, chunk.name());
-            let difference =
-                format!("column {number} is {one:?} in {file}, but {other:?} in {name}");
             let has = |titles: &[String], title: &str| {
                 !title.is_empty() && names::position(titles, title).is_some()
             };
-            if has(&titles, one) || has(expected, other) {
-                return Err(Error::new(format!(
-                    "{difference}: give the files one order of columns, or use --app group, which finds \
-                     columns by name"
-                )));
-            }
-            renamed.get_or_insert(difference);
+            let advice = match has(&titles, one) || has(expected, other) {
+                _ if names::same(one, other) => continue,
+                true => {
+                    "give the files one order of columns, or use --app group, which finds columns by name"
+                }
+                false if allows_renaming => continue,
+                false => "say --format kv if that is the same column",
+            };
+            let (number, name) = (at + 1, chunk.name());
+            return Err(Error::new(format!(
+                "column {number} is {one:?} in {file}, but {other:?} in {name}: {advice}"
+            )));
         }
-    }
-    if let Some(difference) = renamed {
-        warn(&format!(
-            "{difference}: the job takes them for the same column"
-        ));
     }
     Ok(())
 }

@@ -137,7 +137,7 @@ fn plan_records(
     } else if is_count(app) && job.format == Format::Kv && !reads_keys(request) {
         first_rows::check_tables(request, job)?;
     }
-    headers::compare(job, !is_count(app))?;
+    headers::compare(job, !is_count(app), request.format.is_some())?;
     if matches!(job.program, Program::Streaming { reduce: None, .. }) {
         job.partitioner = Partitioner::PerMap(job.splits.len() as u32);
     }

@@ -610,10 +610,10 @@ fn columns_by_number_must_stand_at_one_place_in_all_files() {
     );
     place.file("in/b", b"city,price\nOslo,20\n");
     assert_says(
-        &String::from_utf8_lossy(&place.attempt(sum, &[]).stderr),
-        &["warning", "\"price\" in in/b"],
+        &place.error(sum, &[]),
+        &["\"price\" in in/b", "--format kv"],
     );
-    assert_eq!(place.lines("out"), ["Oslo\t30"]);
+    assert_eq!(place.result(sum, &["--format", "kv"]), ["Oslo\t30"]);
     place.file("in/a", b"year\tamount\n2024\t1\n");
     place.file("in/b", b"amount\tyear\n1\t2024\n");
     assert_says(&place.error("--app sum --header", &[]), &["in/a", "in/b"]);
