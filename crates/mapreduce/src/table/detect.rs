@@ -102,9 +102,9 @@ fn is_json_lines(text: &[u8], name: &str) -> Result<bool> {
     };
     match (first, rest.trim_ascii_start()) {
         (b'{', [b'"' | b'\'' | b'}', ..]) => Ok(true),
-        (b'{', []) | (b'[', [] | [b'{' | b']', ..]) => Err(Error::new(format!(
-            "{name} is JSON, but has neither an object in each line nor one array of objects: convert it, \
-             for example with jq -c"
+        (b'{', []) | (b'[', [] | [b'{' | b'[' | b']' | b'"', ..]) => Err(Error::new(format!(
+            "{name} is JSON, but has neither an object in each line nor one array of objects: remove comments \
+             and code fences, or convert it, for example with jq -c"
         ))),
         _ => Ok(false),
     }

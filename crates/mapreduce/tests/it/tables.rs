@@ -113,6 +113,14 @@ fn a_doubt_names_file_line_and_choices() {
         ),
         ("{\n\"city\":\"a\"}", ["in is JSON, but", "jq"]),
         (
+            "[[\"city\",\"amount\"],[\"a\",1]]",
+            ["in is JSON, but", "jq"],
+        ),
+        (
+            "// saved today\n[{\"city\":\"a\"}]",
+            ["in is JSON, but", "comments"],
+        ),
+        (
             "[{\"city\":\"a\"},\n{\"amount\":1}",
             ["in, line 2", "not closed"],
         ),
