@@ -119,7 +119,7 @@ fn check_table(request: &Request, job: &Job, chunk: &Chunk) -> Result<()> {
         if let Some(separator) = table::suspected_separator(&lines, is_csv) {
             return Err(Error::new(format!(
                 "{name} has no tabs and looks like a table: say --separator {separator:?}, or --format \
-                     kv to count whole lines"
+                 kv to count whole lines"
             )));
         }
         let is_quoted = |line: &Vec<u8>| matches!(split_pair(line), ([b'"', .., b'"'], [_, ..]));

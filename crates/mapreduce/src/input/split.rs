@@ -28,14 +28,17 @@ const SAMPLERS: usize = 16;
 /// The number of map tasks per worker. With several each, fast workers take over work from a slow one.
 const SPLITS_PER_WORKER: u64 = 4;
 
-/// Whether a file can be cut, as its first bytes show it.
+/// A file's compression, as its first bytes show it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Packing {
     /// Uncompressed text, which can be cut at any offset.
     Plain,
-    /// A file that cannot be cut, due to its compression, its encoding, its line ends or a JSON array.
-    #[serde(alias = "gzip", alias = "zstd")]
+    /// A gzip file, or several concatenated ones.
+    Gzip,
+    /// A zstd file, or several concatenated ones.
+    Zstd,
+    /// A file that cannot be cut, due to another compression, its encoding, its line ends or a JSON array.
     Other,
 }
 
@@ -223,7 +226,9 @@ fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Chunk>> {
     let mut chunk = Chunk::plain(path.to_owned(), head.stamp.size);
     chunk.stamp = Some(head.stamp);
     chunk.packing = match Kind::of(&head.bytes, dialect) {
-        Kind::Gzip | Kind::Zstd | Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
+        Kind::Gzip => Packing::Gzip,
+        Kind::Zstd => Packing::Zstd,
+        Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
         _ if is_array(&head.bytes) => Packing::Other,
         _ if dialect.is_bytes() => Packing::Plain,
         Kind::Text(None) if !ends_lines_with_return(&head.bytes) => Packing::Plain,

@@ -187,8 +187,9 @@ impl<'a> Row<'a> {
     #[inline(always)]
     pub(super) fn number(&self, column: usize) -> Result<Option<Number>> {
         let Cell { text, kind } = self.cell(column);
-        let notation = match self.notations[column] {
-            notation if kind != CellKind::JsonLiteral || notation == Notation::Padded => notation,
+        let notation = match self.notations.get(column) {
+            Some(Notation::Padded) => Notation::Padded,
+            known if kind != CellKind::JsonLiteral => known.copied().unwrap_or(Notation::Unknown),
             _ => Notation::Point,
         };
         match notation.read_short(text) {
