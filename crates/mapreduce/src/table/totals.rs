@@ -3,6 +3,8 @@
 //! A row is judged by its own cells and by the rows after it, never by earlier rows. So the result does not
 //! depend on where a file is split. Data can look like any of them, so only a flag settles such a row.
 
+use serde_json::value::RawValue;
+
 use crate::error::{Error, Result};
 use crate::input::cells::Cells;
 use crate::input::json::{self, Object};
@@ -121,10 +123,11 @@ impl Totals {
         fields: &Object<'_>,
         at: &RecordOrigin<'_>,
     ) -> Result<bool> {
-        let may_have_label = fields.iter().any(|(_, value)| {
-            matches!(value.get().as_bytes(), [b'"', text @ .., b'"'] if may_be_label(text) || text.starts_with(b"\\u"))
-        });
-        if !may_have_label {
+        let may_be = |value: &RawValue| match value.get().as_bytes() {
+            [b'"', text @ .., b'"'] => may_be_label(text) || text.starts_with(b"\\u"),
+            _ => false,
+        };
+        if !fields.iter().any(|(_, value)| may_be(value)) {
             return Ok(true);
         }
         let texts = Vec::from_iter(
