@@ -7,8 +7,8 @@ use crate::input::read::header;
 use crate::job::Job;
 use crate::table::names;
 
-/// Fails if a column that the job uses is at different positions in the input files' headers, or has different
-/// names unless `allows_renaming`. `reads_values` is false for a job that uses only the key column.
+/// Fails if a column that the job uses is at different positions in the input files' headers, or has
+/// different names unless `allows_renaming`. `reads_values` is false for a job that uses only the key column.
 pub(super) fn compare(job: &Job, reads_values: bool, allows_renaming: bool) -> Result<()> {
     if job.format != Format::Kv {
         return Ok(());

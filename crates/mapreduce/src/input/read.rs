@@ -25,8 +25,6 @@ use crate::table::totals::may_have_label;
 /// The maximum bytes of one read.
 const READ_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES_MIN: usize = 64 << 10;
-/// A line counts as the last if at most this many blank bytes follow it.
-const BLANK_END_BYTES: usize = 256;
 
 /// The position of a record in its input, and its raw text.
 #[derive(Clone, Copy)]
@@ -319,10 +317,8 @@ pub(super) fn lines(
             text,
             is_last: false,
         };
-        match window
-            .line()
-            .map_err(|error| failure(source, offset, error))?
-        {
+        let failed = |error| failure(source, offset, error);
+        match window.line().map_err(failed)? {
             None => break,
             Some(Ok((_, with_end))) if inside_foreign_line => {
                 inside_foreign_line = false;
@@ -330,14 +326,8 @@ pub(super) fn lines(
                 from = from.min(window.offset());
             }
             Some(Ok((len, with_end))) => {
-                let (text, rest) = window.unread().split_at(len);
-                let is_last = rest.len() <= BLANK_END_BYTES && rest.trim_ascii().is_empty();
-                if is_last && !window.is_at_end() && !window.is_full() {
-                    window
-                        .read_ahead()
-                        .map_err(|error| failure(source, offset, error))?;
-                    continue;
-                }
+                let is_last = window.ends_after(len).map_err(failed)?;
+                let text = &window.unread()[..len];
                 let text = if is_bytes { text } else { clean(text) };
                 if offset >= header_end && !cutter.is_blank(text) {
                     if offset + len as u64 > checked {

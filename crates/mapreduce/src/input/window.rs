@@ -2,6 +2,9 @@
 
 use std::io::Read;
 
+/// A line counts as the last if at most this many blank bytes follow it.
+const BLANK_END_BYTES: usize = 256;
+
 /// Bytes of a file, from some offset on, in a window that moves forward.
 pub(super) struct Window {
     reader: Box<dyn Read>,
@@ -58,6 +61,19 @@ impl Window {
             self.refill()?;
         }
         Ok(())
+    }
+
+    /// Returns true if the file has only blanks after the next `len` bytes, which must be in the window.
+    #[inline]
+    pub(super) fn ends_after(&mut self, len: usize) -> std::io::Result<bool> {
+        loop {
+            let rest = &self.unread()[len..];
+            let is_blank = rest.len() <= BLANK_END_BYTES && rest.trim_ascii().is_empty();
+            if !is_blank || self.over || self.is_full() {
+                return Ok(is_blank);
+            }
+            self.read_ahead()?;
+        }
     }
 
     pub(super) fn skip_line(&mut self) -> std::io::Result<()> {

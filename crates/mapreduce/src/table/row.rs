@@ -116,7 +116,7 @@ impl<'a> Row<'a> {
         Ok(text.nfc().collect::<String>().into_bytes().into())
     }
 
-    /// Returns a cell's text for a comparison letter by letter, unless that misplaces it among the first rows.
+    /// Returns a cell's text to order it by. Fails if it would have stopped the job in the first rows.
     pub(super) fn ordered_text(&self, column: usize) -> Result<Cow<'a, [u8]>> {
         let (text, Column { name, content, .. }) = (self.text(column)?, &self.columns[column]);
         let is_digits = || text.iter().all(u8::is_ascii_digit);
