@@ -31,7 +31,12 @@ pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     let app = app_of(request, apps)?;
     let operation = app.and_then(|app| app.operation);
-    request.query.check(operation)?;
+    let names_fields = ["key", "value"]
+        .iter()
+        .any(|name| request.params.contains_key(*name));
+    request
+        .query
+        .check(app, names_fields || request.dialect.separator.is_some())?;
     let mut job = without_input(request, app)?;
     check_dialect(request, app, &job)?;
     Moments::during(|moments| match operation {
@@ -93,6 +98,9 @@ fn without_input(request: &Request, app: Option<&App>) -> Result<Job> {
             scripts: scripts::checksums(request.program.commands()),
         },
         table: None,
+        query: app
+            .is_some_and(App::aggregates)
+            .then(|| request.query.clone()),
     })
 }
 
@@ -119,13 +127,17 @@ fn plan_records(
         }
         _ => splits_of_files(request, job)?,
     };
-    if let Some(app) = app
-        && job.format == Format::Kv
-        && !reads_keys(request)
+    if !is_count(app)
+        && job
+            .query
+            .as_ref()
+            .is_some_and(|query| query.decimal.is_none())
     {
-        first_rows::check(request, app, job)?;
+        first_rows::settle_notations(job)?;
+    } else if is_count(app) && job.format == Format::Kv && !reads_keys(request) {
+        first_rows::check_tables(request, job)?;
     }
-    headers::compare(job, !is_count(app))?;
+    headers::compare(job, !is_count(app), request.format.is_some())?;
     if matches!(job.program, Program::Streaming { reduce: None, .. }) {
         job.partitioner = Partitioner::PerMap(job.splits.len() as u32);
     }
@@ -220,7 +232,7 @@ fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> 
     columns.try_for_each(|number| column_index(number).map(drop))
 }
 
-pub(super) fn is_count(app: Option<&App>) -> bool {
+fn is_count(app: Option<&App>) -> bool {
     app.is_some_and(|app| app.built_in && app.name == "count")
 }
 

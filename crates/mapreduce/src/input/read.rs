@@ -19,6 +19,8 @@ use crate::input::split::{Chunk, Packing, Split};
 use crate::input::window::Window;
 use crate::input::{archive, decode, documents};
 use crate::keys;
+use crate::number::Number;
+use crate::table::totals::may_have_label;
 
 /// The maximum bytes of one read.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -32,6 +34,8 @@ pub(crate) struct RecordOrigin<'a> {
     /// The line number, from 1. Unknown in a chunk that begins in the middle of its file.
     pub(crate) line: Option<u64>,
     pub(crate) text: &'a [u8],
+    /// True for the last line or JSON document of a file.
+    pub(crate) is_last: bool,
 }
 
 impl<'a> RecordOrigin<'a> {
@@ -42,6 +46,7 @@ impl<'a> RecordOrigin<'a> {
             offset: 0,
             line: None,
             text,
+            is_last: false,
         }
     }
 
@@ -80,10 +85,20 @@ pub(crate) fn records(
 ) -> Result<u64> {
     let mut bytes = 0;
     for chunk in &split.0 {
-        bytes += match (cutter.format, cutter.dialect.separator) {
-            _ if keys::url::is_url(&chunk.path) => {
-                keys::read::records(chunk, memory_bytes / 2, cutter, each)?
+        let is_file = !keys::url::is_url(&chunk.path);
+        let needs_text_keys = is_file && cutter.needs_text_keys;
+        let each: &mut EachRecord<'_> = if needs_text_keys || chunk.notation.is_some() {
+            &mut |at, record| {
+                each(
+                    at,
+                    record.and_then(|record| checked(record, chunk, needs_text_keys)),
+                )
             }
+        } else {
+            &mut *each
+        };
+        bytes += match (cutter.format, cutter.dialect.separator) {
+            _ if !is_file => keys::read::records(chunk, memory_bytes / 2, cutter, each)?,
             (Format::Kv, Some(separator)) => rows(chunk, separator, memory_bytes, cutter, each)?,
             (Format::Whole, _) => whole_file(chunk, memory_bytes / 2, cutter, each)?,
             (Format::Json, _) => documents::read(chunk, memory_bytes, cutter, each)?,
@@ -97,6 +112,23 @@ pub(crate) fn records(
         };
     }
     Ok(bytes)
+}
+
+/// Fails if `count`, `sum` or their like would misread a record.
+fn checked<'a>(record: Record<'a>, chunk: &Chunk, needs_text_key: bool) -> Result<Record<'a>> {
+    if needs_text_key && !record.key.is_ascii() {
+        decode::utf8(record.key)?;
+    }
+    // The app reports a value that is no number.
+    if let Some(notation) = chunk.notation
+        && let Err(doubt) = notation.read(record.value.trim_ascii())
+        && Number::of_input(record.value).is_ok()
+    {
+        return Err(Error::bad_record(format!(
+            "{doubt} (only --app group has --decimal comma)"
+        )));
+    }
+    Ok(record)
 }
 
 pub(crate) fn open(chunk: &Chunk, dialect: &Dialect) -> Result<Box<dyn Read>> {
@@ -215,6 +247,15 @@ fn rows(
         if cutter.is_blank(at.text) {
             return Ok(());
         }
+        if let (Some(totals), Ok(cells)) = (&mut cutter.totals, rows.cells())
+            && (rows.is_near_end() || may_have_label(cells))
+        {
+            match totals.is_data(rows, source, cells.len()) {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
+                Err(doubt) => return each(&at, Err(doubt)),
+            }
+        }
         let pair = rows
             .cells()
             .and_then(|cells| cutter.cut_row(cells, separator));
@@ -274,11 +315,10 @@ pub(super) fn lines(
             offset,
             line,
             text,
+            is_last: false,
         };
-        match window
-            .line()
-            .map_err(|error| failure(source, offset, error))?
-        {
+        let failed = |error| failure(source, offset, error);
+        match window.line().map_err(failed)? {
             None => break,
             Some(Ok((_, with_end))) if inside_foreign_line => {
                 inside_foreign_line = false;
@@ -286,17 +326,18 @@ pub(super) fn lines(
                 from = from.min(window.offset());
             }
             Some(Ok((len, with_end))) => {
+                let is_last = window.ends_after(len).map_err(failed)?;
                 let text = &window.unread()[..len];
                 let text = if is_bytes { text } else { clean(text) };
                 if offset >= header_end && !cutter.is_blank(text) {
-                    let at = origin(text);
-                    let pair = if offset + len as u64 <= checked {
-                        cutter.cut(text)
-                    } else {
+                    if offset + len as u64 > checked {
                         checked = offset + Encoding::utf8_valid_up_to(window.unread()) as u64;
-                        cutter.check_text(text).and_then(|()| cutter.cut(text))
+                    }
+                    let at = RecordOrigin {
+                        is_last,
+                        ..origin(text)
                     };
-                    each(&at, pair.map(|(key, value)| at.record(key, value)))?;
+                    cutter.pass(&at, offset + len as u64 <= checked, each)?;
                 }
                 window.consume(with_end);
             }

@@ -15,7 +15,7 @@ const COMMON: [&str; 25] = [
 /// MySQL's missing date. A time may follow it.
 const ZERO_DATE: &[u8] = b"0000-00-00";
 
-pub(super) fn is_common_placeholder(text: &[u8]) -> bool {
+pub(crate) fn is_common_placeholder(text: &[u8]) -> bool {
     let text = text.trim_ascii();
     text.starts_with(ZERO_DATE)
         || COMMON
@@ -44,9 +44,9 @@ impl Nulls {
             || !self.named.is_empty()
     }
 
-    pub(super) fn is_named(&self, text: &[u8]) -> bool {
-        self.named
-            .iter()
-            .any(|name| name.as_bytes() == text.trim_ascii())
+    #[cold]
+    pub(super) fn contains(&self, text: &[u8]) -> bool {
+        let is_named = |name: &String| name.as_bytes() == text.trim_ascii();
+        self.named.iter().any(is_named) || self.common && is_common_placeholder(text)
     }
 }

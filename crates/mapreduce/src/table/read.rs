@@ -1,24 +1,22 @@
 //! The rows of a piece of a table, read by the layout that the job has recorded for its input.
 
-use std::cell::OnceCell;
-
 use kvorum_base::crc::crc32c;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::input::cells::Cells;
-use crate::input::documents;
 use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::read::RecordOrigin;
 use crate::input::rows::Body;
 use crate::input::split::Chunk;
+use crate::input::{documents, json};
 use crate::keys;
 use crate::table::dates::DateOrder;
 use crate::table::fields::Fields;
 use crate::table::notation::Notation;
 use crate::table::query::Query;
 use crate::table::row::{Column, Row};
-use crate::table::totals::{Totals, may_be_label};
+use crate::table::totals::{Extra, Totals, may_have_label};
 
 /// The format of one input of a table: its syntax, encoding, number notation and column positions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -27,7 +25,9 @@ pub(crate) struct Layout {
     pub(crate) table: usize,
     pub(super) syntax: Syntax,
     pub(super) encoding: Option<String>,
-    pub(super) notation: Notation,
+    /// The notation of each column, if the job may read numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) notations: Vec<Notation>,
     /// For each of the table's columns, its position in this input's rows; `None` if the input lacks it.
     pub(super) positions: Vec<Option<usize>>,
     /// The order of day and month in each column, as far as it is known and needed.
@@ -48,6 +48,9 @@ pub(super) struct CsvShape {
     pub(super) separator: u8,
     /// The byte offset at which the data rows begin, after the header row.
     pub(super) body: u64,
+    /// The offset up to which the rows look like units or further titles; 0 if none does.
+    #[serde(default)]
+    pub(super) units_end: u64,
     /// The number of cells in a row. A row may have more if the extra ones are empty.
     pub(super) width: usize,
     /// The first column name in the header row, and the [`checksum`] of all its names. They identify repeated
@@ -70,8 +73,7 @@ impl CsvShape {
         cells.len() == self.width
             && !first.is_empty()
             && !self.header.as_ref().is_some_and(is_name)
-            && !may_be_label(first)
-            && !may_be_label(cells.get(1).text)
+            && !may_have_label(cells)
     }
 
     /// Returns true for an empty row and for a repeated header.
@@ -113,9 +115,7 @@ pub(crate) trait Visitor {
 pub(crate) struct TableReader<'a> {
     columns: &'a [Column],
     pub(super) fields: Fields<'a>,
-    /// For each column, the first placeholder such as `NA` or `NULL` that was read as an empty cell.
-    placeholders: Vec<OnceCell<String>>,
-    totals: Totals,
+    pub(crate) totals: Totals,
     memory_bytes: usize,
 }
 
@@ -124,30 +124,9 @@ impl<'a> TableReader<'a> {
         Self {
             columns,
             fields: Fields::new(columns),
-            placeholders: vec![OnceCell::new(); columns.len()],
             totals: Totals::new(query),
             memory_bytes,
         }
-    }
-
-    /// Returns notes on the cells and rows that were left out so far.
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.note_on_placeholders()
-            .into_iter()
-            .chain(self.totals.note())
-    }
-
-    /// Returns a note for the user if texts such as `NA`, though not listed in `--null`, were read as empty.
-    fn note_on_placeholders(&self) -> Option<String> {
-        let found = self
-            .columns
-            .iter()
-            .zip(&self.placeholders)
-            .filter_map(|(column, first)| {
-                Some(format!("{} in the column {:?}", first.get()?, column.name))
-            });
-        let list = Vec::from_iter(found).join(", ");
-        (!list.is_empty()).then(|| format!("placeholders count as empty cells, such as {list}"))
     }
 
     /// Passes the rows in a chunk of input to `visitor`. Returns how many bytes were read.
@@ -161,43 +140,48 @@ impl<'a> TableReader<'a> {
             encoding: layout.encoding.clone(),
             ..Dialect::default()
         };
-        let (columns, fields, placeholders) = (self.columns, &mut self.fields, &self.placeholders);
         match &layout.syntax {
             Syntax::Csv(shape) => self.read_csv(chunk, layout, shape, &dialect, visitor),
             Syntax::Json => {
                 let mut cutter = Cutter::new(Format::Lines, dialect, &[].into());
-                documents::read(
-                    chunk,
-                    self.memory_bytes,
-                    &mut cutter,
-                    &mut |location, record| {
-                        if location.text.trim_ascii().is_empty() {
-                            return Ok(());
-                        }
-                        record
-                            .and_then(|record| fields.read_json(record.value, None))
-                            .and_then(|()| {
-                                visitor.row(&layout.row(columns, placeholders, fields.cells()))
-                            })
-                            .or_else(|error| visitor.failed(location, error))
-                    },
-                )
+                documents::read(chunk, self.memory_bytes, &mut cutter, &mut |at, record| {
+                    let visited = record.and_then(|_| self.visit_document(at, layout, visitor));
+                    visited.or_else(|error| visitor.failed(at, error))
+                })
             }
             Syntax::Keys => {
-                let mut bytes = 0;
+                let (columns, fields, mut bytes) = (self.columns, &mut self.fields, 0);
                 keys::read::entries(chunk, |entry| {
                     bytes += entry.bytes();
                     let read = fields.read_key(entry);
-                    read.and_then(|()| {
-                        visitor.row(&layout.row(columns, placeholders, fields.cells()))
-                    })
-                    .or_else(|error| {
-                        let key = String::from_utf8_lossy(entry.key);
-                        visitor.failed(&RecordOrigin::whole(&key, &entry.text()), error)
-                    })
+                    read.and_then(|()| visitor.row(&layout.row(columns, fields.cells())))
+                        .or_else(|error| {
+                            let key = String::from_utf8_lossy(entry.key);
+                            visitor.failed(&RecordOrigin::whole(&key, &entry.text()), error)
+                        })
                 })?;
                 Ok(bytes)
             }
+        }
+    }
+
+    fn visit_document(
+        &mut self,
+        at: &RecordOrigin<'_>,
+        layout: &Layout,
+        visitor: &mut impl Visitor,
+    ) -> Result<()> {
+        if at.text.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        let mut standard = Vec::new();
+        let document = json::document(at.text, &mut standard)?;
+        self.fields.read_json(&document, None)?;
+        let row = layout.row(self.columns, self.fields.cells());
+        match self.totals.is_data_document(&document, at) {
+            Ok(true) => visitor.row(&row),
+            Err(doubt) if visitor.wants(&row) => Err(doubt),
+            _ => Ok(()),
         }
     }
 
@@ -217,12 +201,19 @@ impl<'a> TableReader<'a> {
         };
         body.read(chunk, self.memory_bytes, |rows| {
             let visited = rows.cells().and_then(|cells| {
-                let row = layout.row(self.columns, &self.placeholders, cells);
-                if rows.is_near_end() || !shape.is_ordinary(cells) {
+                let row = layout.row(self.columns, cells);
+                let has_units = rows.end() <= shape.units_end;
+                if has_units || rows.is_near_end() || !shape.is_ordinary(cells) {
                     if shape.is_filler(cells) {
                         return Ok(());
                     }
-                    match self.totals.is_data(rows, &source, shape.width) {
+                    let is_data = match has_units {
+                        true => self
+                            .totals
+                            .settle(Some(Extra::Units), &rows.origin(&source)),
+                        false => self.totals.is_data(rows, &source, shape.width),
+                    };
+                    match is_data {
                         Ok(true) => shape.check_width(cells)?,
                         Err(doubt) if visitor.wants(&row) => return Err(doubt),
                         _ => return Ok(()),
@@ -236,19 +227,13 @@ impl<'a> TableReader<'a> {
 }
 
 impl Layout {
-    fn row<'a>(
-        &'a self,
-        columns: &'a [Column],
-        placeholders: &'a [OnceCell<String>],
-        cells: Cells<'a>,
-    ) -> Row<'a> {
+    fn row<'a>(&'a self, columns: &'a [Column], cells: Cells<'a>) -> Row<'a> {
         Row {
             cells,
             columns,
             positions: &self.positions,
-            notation: self.notation,
+            notations: &self.notations,
             date_orders: &self.date_orders,
-            placeholders,
         }
     }
 }

@@ -1,7 +1,6 @@
 //! A row as an app sees it: the columns that the job needs, each as text, a key, a number or a date.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
 
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
@@ -14,15 +13,17 @@ use crate::number::Number;
 use crate::table::dates::{DateOrder, ShortYears, Timestamp};
 use crate::table::key::{KEY_SEPARATOR, is_ascii};
 use crate::table::notation::Notation;
-use crate::table::nulls::{Nulls, is_common_placeholder};
+use crate::table::nulls::Nulls;
+use crate::table::profile::{as_text_advice, is_value};
 
 /// The first UTF-8 byte of U+0300, the first combining accent. Text with only lower bytes is already NFC.
 const FIRST_ACCENT_BYTE: u8 = 0xcc;
 
-/// The kind of a column's content, judged by the first rows of the inputs.
+/// The kind of a column's content, judged by the first rows of the inputs that have any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Content {
+    /// No input has a value in the column.
     Empty,
     /// Whole numbers only, without leading zeros.
     Integers,
@@ -33,6 +34,10 @@ pub(crate) enum Content {
     /// The column holds mostly times of day or durations.
     Times,
     Text,
+    /// Text that the job orders, since its first rows have no numbers or dates.
+    Words,
+    /// Text that the job orders, since all its first rows have this many digits, as postal codes do.
+    Codes(usize),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -75,10 +80,8 @@ pub(crate) struct Row<'a> {
     pub(super) columns: &'a [Column],
     /// For each column, its position in the row; `None` if this input lacks the column.
     pub(super) positions: &'a [Option<usize>],
-    pub(super) notation: Notation,
+    pub(super) notations: &'a [Notation],
     pub(super) date_orders: &'a [Option<DateOrder>],
-    /// For each column, the first placeholder such as `NA` or `NULL` that was read as an empty cell.
-    pub(super) placeholders: &'a [OnceCell<String>],
 }
 
 impl<'a> Row<'a> {
@@ -86,23 +89,11 @@ impl<'a> Row<'a> {
     #[inline(always)]
     pub(super) fn cell(&self, column: usize) -> Cell<'a> {
         let cell = self.written_cell(column);
-        if self.columns[column].nulls.may_contain(cell.text) && self.is_null(column, cell.text) {
+        let nulls = &self.columns[column].nulls;
+        if nulls.may_contain(cell.text) && nulls.contains(cell.text) {
             return Cell::exact(&[]);
         }
         cell
-    }
-
-    #[cold]
-    fn is_null(&self, column: usize, text: &[u8]) -> bool {
-        let nulls = &self.columns[column].nulls;
-        if nulls.is_named(text) {
-            return true;
-        }
-        let is_placeholder = nulls.common && is_common_placeholder(text);
-        if is_placeholder {
-            self.placeholders[column].get_or_init(|| excerpt(text));
-        }
-        is_placeholder
     }
 
     /// Returns a column's cell as written in the input, even if it is a placeholder such as `NA`.
@@ -123,6 +114,18 @@ impl<'a> Row<'a> {
             return Ok(text.as_bytes().into());
         }
         Ok(text.nfc().collect::<String>().into_bytes().into())
+    }
+
+    /// Returns a cell's text to order it by. Fails if it would have stopped the job in the first rows.
+    pub(super) fn ordered_text(&self, column: usize) -> Result<Cow<'a, [u8]>> {
+        let (text, Column { name, content, .. }) = (self.text(column)?, &self.columns[column]);
+        let is_digits = || text.iter().all(u8::is_ascii_digit);
+        match *content {
+            Content::Words if is_value(&text) && !(has_leading_zero(&text) && is_digits()) => {}
+            Content::Codes(len) if text.len() != len || !is_digits() => {}
+            _ => return Ok(text),
+        }
+        Err(Error::bad_record(as_text_advice(name)))
     }
 
     /// Returns the row's key from these columns. A lone ASCII cell is borrowed; other keys are built in
@@ -184,10 +187,10 @@ impl<'a> Row<'a> {
     #[inline(always)]
     pub(super) fn number(&self, column: usize) -> Result<Option<Number>> {
         let Cell { text, kind } = self.cell(column);
-        let notation = if kind == CellKind::JsonLiteral {
-            Notation::Point
-        } else {
-            self.notation
+        let notation = match self.notations.get(column) {
+            Some(Notation::Padded) => Notation::Padded,
+            known if kind != CellKind::JsonLiteral => known.copied().unwrap_or(Notation::Unknown),
+            _ => Notation::Point,
         };
         match notation.read_short(text) {
             Some((digits, scale)) => Ok(Some(Number::Small(digits, scale))),

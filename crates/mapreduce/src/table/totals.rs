@@ -1,10 +1,14 @@
-//! Rows of a report that are not data: totals, subtotals and footnotes.
+//! Rows of a report that are not data: totals, subtotals, units and footnotes.
 //!
 //! A row is judged by its own cells and by the rows after it, never by earlier rows. So the result does not
 //! depend on where a file is split. Data can look like any of them, so only a flag settles such a row.
 
+use serde_json::value::RawValue;
+
 use crate::error::{Error, Result};
 use crate::input::cells::Cells;
+use crate::input::json::{self, Object};
+use crate::input::read::RecordOrigin;
 use crate::input::rows::Rows;
 use crate::table::nulls::is_common_placeholder;
 use crate::table::query::Query;
@@ -78,15 +82,17 @@ const SENTENCE_WORDS: usize = 5;
 
 /// Why a row does not look like data.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extra {
+pub(super) enum Extra {
     Total,
     /// The label has other words too, as in `Oslo Total` or `Dim Sum`. Even `--skip-totals` leaves it open.
     NameOrTotal,
     Footnote,
+    /// A row below the header with words above columns of numbers, such as `kg`.
+    Units,
 }
 
-/// Applies `--skip-totals` and `--keep-totals` to the rows of CSV files.
-pub(super) struct Totals {
+/// Applies `--skip-totals` and `--keep-totals` to the rows of files.
+pub(crate) struct Totals {
     skips: bool,
     keeps: bool,
     /// The position of the first row that was left out, and the number of such rows.
@@ -94,7 +100,7 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    pub(super) fn new(query: &Query) -> Self {
+    pub(crate) fn new(query: &Query) -> Self {
         Self {
             skips: query.skip_totals,
             keeps: query.keep_totals,
@@ -107,17 +113,50 @@ impl Totals {
     /// # Errors
     /// If the row looks like a total or a footnote, and no flag says what to do with it.
     #[cold]
-    pub(super) fn is_data(&mut self, rows: &Rows, source: &str, width: usize) -> Result<bool> {
-        let what = match classify(rows, rows.cells()?, width) {
-            Some(Extra::Total | Extra::Footnote) if self.skips => {
-                let first = || (rows.origin(source).to_string(), 0);
-                self.skipped.get_or_insert_with(first).1 += 1;
+    pub(crate) fn is_data(&mut self, rows: &Rows, source: &str, width: usize) -> Result<bool> {
+        self.settle(classify(rows, rows.cells()?, width), &rows.origin(source))
+    }
+
+    /// Does the same for a JSON document. Its fields have no order, so any of them may hold the label.
+    pub(crate) fn is_data_document(
+        &mut self,
+        fields: &Object<'_>,
+        at: &RecordOrigin<'_>,
+    ) -> Result<bool> {
+        let may_be = |value: &RawValue| match value.get().as_bytes() {
+            [b'"', text @ .., b'"'] => may_be_label(text) || text.starts_with(b"\\u"),
+            _ => false,
+        };
+        if !fields.iter().any(|(_, value)| may_be(value)) {
+            return Ok(true);
+        }
+        let texts = Vec::from_iter(
+            fields
+                .iter()
+                .filter_map(|(_, value)| json::content(value).ok()),
+        );
+        let texts = || texts.iter().map(|text| text.as_bytes());
+        let has_only_amounts = || texts().all(|text| is_amount(text) || is_filler(text));
+        let extra = if texts().any(is_bare_label) {
+            (at.is_last || has_only_amounts()).then_some(Extra::Total)
+        } else {
+            (texts().take(2).any(is_label) && (at.is_last || has_only_amounts()))
+                .then_some(Extra::NameOrTotal)
+        };
+        self.settle(extra.filter(|_| texts().any(is_amount)), at)
+    }
+
+    pub(super) fn settle(&mut self, extra: Option<Extra>, at: &RecordOrigin<'_>) -> Result<bool> {
+        let what = match extra {
+            Some(Extra::Total | Extra::Footnote | Extra::Units) if self.skips => {
+                self.skipped.get_or_insert_with(|| (at.to_string(), 0)).1 += 1;
                 return Ok(false);
             }
             None => return Ok(true),
             Some(_) if self.keeps => return Ok(true),
             Some(Extra::Total) => "a row of totals: --skip-totals leaves",
             Some(Extra::Footnote) => "a footnote: --skip-totals leaves",
+            Some(Extra::Units) => "a row of units or titles: --skip-totals leaves",
             Some(Extra::NameOrTotal) => "a name or a total: --where or --skip-bad N leaves",
         };
         Err(Error::bad_record(format!(
@@ -125,17 +164,22 @@ impl Totals {
         )))
     }
 
-    pub(super) fn note(&self) -> Option<String> {
+    pub(crate) fn note(&self) -> Option<String> {
         let (first, count) = self.skipped.as_ref()?;
         Some(format!(
-            "{first} is left out as a total or a footnote ({count} in this task)"
+            "{first} is left out by --skip-totals ({count} in this task)"
         ))
     }
 }
 
-/// A fast pre-check for a total's label: false for nearly every other text, and cheap enough for every row.
+/// A fast pre-check for a total: false for nearly every other row, and cheap enough for all.
 #[inline(always)]
-pub(super) fn may_be_label(text: &[u8]) -> bool {
+pub(crate) fn may_have_label(cells: Cells<'_>) -> bool {
+    may_be_label(cells.get(0).text) || may_be_label(cells.get(1).text)
+}
+
+#[inline(always)]
+fn may_be_label(text: &[u8]) -> bool {
     /// For each hash of three bytes: whether one of `LABEL_WORDS` begins with them, and whether one ends with
     /// them.
     static ENDS: [[bool; 2]; 1 << 12] = {
@@ -175,7 +219,9 @@ fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
     } else if rows.is_near_end() && is_note(cells, width) && is_last() {
         Some(Extra::Footnote)
     } else {
-        (is_total(cells, is_label) || filled(cells).any(is_bare_label) && has_amount() && is_last())
+        let has_label =
+            filled(cells).next().is_some_and(is_label) || filled(cells).any(is_bare_label);
+        (is_total(cells, is_label) || has_label && has_amount() && is_last())
             .then_some(Extra::NameOrTotal)
     }
 }
@@ -194,16 +240,17 @@ fn is_total(cells: Cells<'_>, accepts_label: fn(&[u8]) -> bool) -> bool {
     let first = cells.texts().take_while(|text| text.is_empty()).count();
     [first, 1].into_iter().any(|at| {
         let rest = || cells.texts().skip(at + 1);
-        let is_filler = |text: &[u8]| {
-            text.is_empty()
-                || is_common_placeholder(text)
-                || text.eq_ignore_ascii_case(b"all")
-                || is_label(text)
-        };
         accepts_label(cells.get(at).text)
             && rest().any(is_amount)
             && rest().all(|text| is_amount(text) || is_filler(text))
     })
+}
+
+fn is_filler(text: &[u8]) -> bool {
+    text.is_empty()
+        || is_common_placeholder(text)
+        || text.eq_ignore_ascii_case(b"all")
+        || is_label(text)
 }
 
 fn is_label(text: &[u8]) -> bool {

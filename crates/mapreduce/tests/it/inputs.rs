@@ -110,10 +110,10 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
         &place.error("--app count --header", &[]),
         &["--separator tab"],
     );
-    let said = place
-        .attempt("--app count --header --separator tab", &[])
-        .stderr;
-    assert_says(&String::from_utf8_lossy(&said), &["--header 2"]);
+    let count = "--app count --separator tab --header";
+    assert_says(&place.error(count, &[]), &["--header 2", "--format kv"]);
+    assert_eq!(place.result(count, &["2"]), ["a\t1", "b\t1"]);
+    assert_eq!(place.result(count, &["--format", "kv"]).len(), 3);
     place.file("in", windows.as_bytes());
     assert_eq!(
         place
@@ -290,6 +290,9 @@ fn text_that_is_not_utf8_stops_a_job_that_reads_it() {
         ("--app group --by city --sum n", "Győr,1"),
         ("--app wc", "Győr\t1"),
         ("--app wc --separator , --param value=1", "Győr\t1"),
+        ("--app count --separator , --header", "Győr\t1"),
+        ("--app sum --separator , --header", "Győr\t1"),
+        ("--app top-k --separator , --header", "Győr\t1"),
         ("--app indexer", "Győr\t1 in"),
         ("--app grep --param pattern=Gy.r", "in:000001400007\tGyőr,1"),
         ("--app grep --param pattern=ő", "in:000001400007\tGyőr,1"),
@@ -322,6 +325,34 @@ fn text_that_is_not_utf8_stops_a_job_that_reads_it() {
 }
 
 #[test]
+fn a_named_encoding_garbles_no_file_in_utf8() {
+    let place = TestDirectory::new();
+    let table = format!("k,n\n{}Müller,1\n", "a,1\n".repeat(70_000));
+    place.file("in/ascii", b"k,n\nb,1\n");
+    place.file("in/latin", b"k,n\nM\xfcller,1\n");
+    place.file("in/utf8", table.as_bytes());
+    let group = "--app group --by k --count --encoding latin1";
+    for flags in [
+        group,
+        "--app wc --encoding latin1",
+        "--map cat --encoding utf-16le --input in/utf8",
+    ] {
+        assert_says(
+            &place.error(flags, &[]),
+            &["in/utf8 is UTF-8", "--encoding"],
+        );
+    }
+    place.file("in/utf8", format!("\u{feff}{table}").as_bytes());
+    assert_eq!(place.result(group, &[])[0], "Müller,2");
+    // The first word is valid UTF-8 by chance.
+    place.file("russian", b"\xc5\xb8\n\xe4\xee\xec\n");
+    assert_eq!(
+        place.result("--app wc --encoding cp1251 --input russian", &[]),
+        ["Её\t1", "дом\t1"]
+    );
+}
+
+#[test]
 fn jobs_that_read_no_characters_pass_bytes_on() {
     let place = TestDirectory::new();
     let line = b"M\xfcller\t1\n";
@@ -329,8 +360,8 @@ fn jobs_that_read_no_characters_pass_bytes_on() {
     for flags in [
         "--app sort",
         "--app distinct",
-        "--app count",
-        "--app sum",
+        "--app count --encoding bytes",
+        "--app sum --encoding bytes",
         "--map cat",
         "--app grep --param pattern=ll",
     ] {
@@ -579,10 +610,10 @@ fn columns_by_number_must_stand_at_one_place_in_all_files() {
     );
     place.file("in/b", b"city,price\nOslo,20\n");
     assert_says(
-        &String::from_utf8_lossy(&place.attempt(sum, &[]).stderr),
-        &["warning", "\"price\" in in/b"],
+        &place.error(sum, &[]),
+        &["\"price\" in in/b", "--format kv"],
     );
-    assert_eq!(place.lines("out"), ["Oslo\t30"]);
+    assert_eq!(place.result(sum, &["--format", "kv"]), ["Oslo\t30"]);
     place.file("in/a", b"year\tamount\n2024\t1\n");
     place.file("in/b", b"amount\tyear\n1\t2024\n");
     assert_says(&place.error("--app sum --header", &[]), &["in/a", "in/b"]);

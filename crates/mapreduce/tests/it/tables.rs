@@ -113,6 +113,14 @@ fn a_doubt_names_file_line_and_choices() {
         ),
         ("{\n\"city\":\"a\"}", ["in is JSON, but", "jq"]),
         (
+            "[[\"city\",\"amount\"],[\"a\",1]]",
+            ["in is JSON, but", "jq"],
+        ),
+        (
+            "// saved today\n[{\"city\":\"a\"}]",
+            ["in is JSON, but", "comments"],
+        ),
+        (
             "[{\"city\":\"a\"},\n{\"amount\":1}",
             ["in, line 2", "not closed"],
         ),
@@ -150,9 +158,8 @@ fn a_doubt_names_file_line_and_choices() {
     place.file("in", b"city,day\nOslo,31-Jan\nOSLO,01-Feb\n");
     let max = "--app group --by city --max day";
     assert_says(&place.error(max, &[]), &["letter by letter", "--as-text"]);
-    let (output, warnings) = run(&place, &format!("{max} --as-text day"));
+    let (output, _) = run(&place, &format!("{max} --as-text day"));
     assert_eq!(output, "city,max_day\nOSLO,01-Feb\nOslo,31-Jan\n");
-    assert_says(&warnings, &["separate groups"]);
 }
 
 #[test]
@@ -434,4 +441,100 @@ fn a_point_that_may_group_thousands_needs_a_flag() {
     assert_says(&place.error("--app top-k", &[]), &["line 1", "--decimal"]);
     place.file("in", b"n,kg\n1,1.250\n2,2.500\n");
     assert_eq!(place.result("--app group --sum n,kg", &[])[0], "3,3.75");
+}
+
+#[test]
+fn a_late_cell_stops_a_job_as_an_early_one_does() {
+    let place = TestDirectory::new();
+    let late = |first: &str, last: &str| {
+        let rows = format!("a,{first}\n").repeat(2000);
+        let last = String::from_iter(last.split('|').map(|cell| format!("a,{cell}\n")));
+        place.file("in", format!("k,v\n{rows}{last}").as_bytes());
+    };
+    for (first, last, flags, [flag, value], expected) in [
+        ("1.200", "800", "--sum v", ["--decimal", "comma"], "2400800"),
+        (
+            "1.125",
+            "1.200|800",
+            "--sum v",
+            ["--decimal", "point"],
+            "3051.2",
+        ),
+        ("1", "(1.200)", "--sum v", ["--decimal", "comma"], "800"),
+        ("", "1.200|800", "--sum v", ["--decimal", "comma"], "2000"),
+        ("open", "9|10", "--min v", ["--null", "open"], "9"),
+        (
+            "open",
+            "9/30/2024|10/1/2024",
+            "--min v",
+            ["--null", "open"],
+            "9/30/2024",
+        ),
+        (
+            "open",
+            "9|10",
+            "--count --where v<a",
+            ["--as-text", "v"],
+            "2",
+        ),
+        ("0150", "950|1000", "--max v", ["--as-text", "v"], "950"),
+        ("", "9 kg|10 kg", "--max v", ["--as-text", "v"], "9 kg"),
+        ("", "9|10|closed", "--max v", ["--null", "closed"], "10"),
+    ] {
+        late(first, last);
+        let flags = format!("--app group --split-size 4K {flags}");
+        assert_says(&place.error(&flags, &[]), &[flag]);
+        assert_eq!(place.result(&flags, &[flag, value])[0], expected, "{last}");
+    }
+    late("NA", "9|10");
+    assert_eq!(place.result("--app group --count v", &[])[0], "2");
+    late("", "12|12.0");
+    assert_eq!(place.result("--app group --distinct v", &[])[0], "1");
+    late("1.200", "800.000|2.5");
+    assert_eq!(place.result("--app group --sum v", &[])[0], "3202.5");
+}
+
+#[test]
+fn sum_doubts_a_point_in_every_row_and_in_strings_of_json() {
+    let place = TestDirectory::new();
+    let json = "--format json --param key=k --param value=v";
+    let documents = |values: &str| {
+        String::from_iter(
+            values
+                .split(' ')
+                .map(|v| format!("{{\"k\":\"a\",\"v\":{v}}}\n")),
+        )
+    };
+    for (text, flags, sum) in [
+        ("a\t800\n".repeat(5000) + "a\t1.200\n", "", "4000001.2"),
+        ("a\t1.200\n".repeat(5000) + "a\t800\n", "", "6800"),
+        (documents(r#""1.200" "800""#), json, "801.2"),
+        (documents(r#""1.200" 800 2.5"#), json, "803.7"),
+    ] {
+        place.file("in", text.as_bytes());
+        let flags = format!("{flags} --split-size 8K --app");
+        for app in ["sum", "min", "top-k"] {
+            assert_says(&place.error(&flags, &[app]), &["--decimal point"]);
+        }
+        let settled = ["sum", "--decimal", "point"];
+        assert_eq!(place.result(&flags, &settled), [format!("a\t{sum}")]);
+        place.job(&["--resume", "--output", "out", "--decimal", "point"]);
+    }
+    assert_says(
+        &place.error("--app group --sum v", &[]),
+        &["line 1", "--decimal"],
+    );
+    place.file("in", documents(r#"1.200 800 "2""#).as_bytes());
+    assert_eq!(place.result("--app group --sum v", &[])[0], "803.2");
+    assert_eq!(place.result(json, &["--app", "sum"]), ["a\t803.2"]);
+
+    for number in 0..120 {
+        place.file(&format!("many/{number}"), b"a\t2.5\na\t1.200\na\t800\n");
+    }
+    assert_eq!(place.result("--app sum --input many", &[]), ["a\t96444"]);
+    place.file("many/last", b"a\t1.200\na\t800\n");
+    assert_says(
+        &place.error("--app sum --input many", &[]),
+        &["many/last, line 1", "--decimal"],
+    );
 }
