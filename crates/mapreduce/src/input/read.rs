@@ -11,6 +11,7 @@ use encoding_rs::Encoding;
 
 use crate::error::{Error, Result, excerpt};
 use crate::function::Record;
+use crate::input::csv::split_line;
 use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::kind::MARK;
 use crate::input::rows::Body;
@@ -237,20 +238,37 @@ fn rows(
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let (source, dialect) = (&chunk.name(), &cutter.dialect.clone());
+    let (start, titles) = header(chunk, cutter)?;
+    // With an odd number of quotes, this line is only the end of the header.
+    let is_whole = memchr::memchr_iter(b'"', &titles).count().is_multiple_of(2);
+    let width = split_line(&titles, separator)
+        .filter(|_| is_whole)
+        .map_or(0, |titles| titles.len());
     let body = Body {
         dialect,
         separator,
-        start: header(chunk, cutter)?.0,
+        start,
     };
     body.read(chunk, memory_bytes, |rows| {
         let at = rows.origin(source);
         if cutter.is_blank(at.text) {
             return Ok(());
         }
-        if let (Some(totals), Ok(cells)) = (&mut cutter.totals, rows.cells())
-            && (rows.is_near_end() || may_have_label(cells))
-        {
-            match totals.is_data(rows, source, cells.len()) {
+        if let (Some(totals), Ok(cells)) = (&mut cutter.totals, rows.cells()) {
+            let verdict = if at.text.trim_ascii_end() == titles.trim_ascii_end() {
+                Ok(false)
+            } else if width > 1 && cells.len() > width && !cells.texts().skip(width).all(<[u8]>::is_empty) {
+                Err(Error::bad_record(format!(
+                    "this row has more cells than the {width} of the header: put a cell with {:?} in \
+                     quotes, or see --header and --skip-bad",
+                    char::from(separator)
+                )))
+            } else if rows.is_near_end() || may_have_label(cells) {
+                totals.is_data(rows, source, cells.len())
+            } else {
+                Ok(true)
+            };
+            match verdict {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
                 Err(doubt) => return each(&at, Err(doubt)),

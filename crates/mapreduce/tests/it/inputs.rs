@@ -220,6 +220,17 @@ fn no_column_is_lost_and_no_title_is_counted() {
 }
 
 #[test]
+fn a_row_must_fit_its_header_which_may_come_again() {
+    let place = TestDirectory::new();
+    let flags = "--separator , --header --param value=2 --split-size 5 --app";
+    place.file("in", b"k,v\r\na,1,\r\nk,v\r\na,2\r\n");
+    assert_eq!(place.result(flags, &["count"]), ["a\t2"]);
+    assert_eq!(place.result(flags, &["sum"]), ["a\t3"]);
+    place.file("in", b"k,v\na,1,234\n");
+    assert_says(&place.error(flags, &["sum"]), &["more cells", "in quotes"]);
+}
+
+#[test]
 fn count_stops_only_at_what_looks_like_a_table() {
     let place = TestDirectory::new();
     let check = |content: &str, keys: usize| {
