@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A node has not finished the repair of a damaged file.
-          description: Do not stop the node until it has repaired the file. Check its disk.
+          description: Keep the node running, and check its disk.
       - alert: KvorumReplicaBehind
         expr: max by (job) (kvorum_fault{fault="replica_behind"}) == 1
         for: 2m

@@ -1,4 +1,4 @@
-//! The runs of the batches of one kind: those that wait for the end of the turn or for room, and those in flight.
+//! The runs of the batches of one kind: those that wait to be sent, and those in flight.
 
 use std::collections::BTreeMap;
 

@@ -77,8 +77,13 @@ fn damage_notes(survey: &Survey) -> impl Iterator<Item = String> {
     survey.members.iter().filter_map(|(node, member)| {
         let status = member.status.as_ref()?.status.as_ref()?;
         let last = status.last_damage.as_ref()?;
-        let files = counted(status.counters.get("damaged_files").copied()?, "damaged files");
-        Some(format!("Note: check the disk of node {node}, which has found {files} since its start. The last: {last}."))
+        let files = counted(
+            status.counters.get("damaged_files").copied()?,
+            "damaged files",
+        );
+        Some(format!(
+            "Note: check the disk of node {node}, which has found {files}. The last: {last}."
+        ))
     })
 }
 

@@ -17,7 +17,7 @@
 //!
 //! # Guarantees
 //!
-//! The synced state is read back exactly, or recovery reports *damage*: then any vote or acknowledgement of this
+//! Synced state is read back exactly, or recovery reports *damage*: then any vote or acknowledgement of this
 //! node may be lost, and it must not continue under its identity. Unsynced data is read back as a prefix: a
 //! batch whole or not at all, none after one that is missing. After a restart the node acknowledges nothing
 //! until it has rewritten the part of the log that is not provably on the disk: a killed process leaves that

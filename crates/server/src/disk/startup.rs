@@ -299,7 +299,6 @@ fn node_config(
 ) -> Result<Config, String> {
     let tick_ms = TICK.as_millis() as u64;
     let ticks = |ms: u64| u32::try_from(ms.div_ceil(tick_ms)).unwrap_or(u32::MAX);
-    let heartbeat_ms = HEARTBEAT_MS.min(settings.election_ms / HEARTBEATS_MIN);
     let (groups, founding) = manifest.groups()?;
     let nodes = known_nodes(&settings.dir, manifest)?.into_iter();
     let members = nodes.map(|(id, node)| Ok((NodeId(id), Member::from(&node.to_cluster()?))));
@@ -329,7 +328,7 @@ fn node_config(
         password: settings.password.clone(),
         links: link_keys(Some(secrets), settings.links_need_secret),
         tick_ms,
-        heartbeat_ticks: ticks(heartbeat_ms).max(1),
+        heartbeat_ticks: ticks(HEARTBEAT_MS.min(settings.election_ms / HEARTBEATS_MIN)).max(1),
         election_ticks_min: ticks(settings.election_ms),
         election_ticks_max: ticks(2 * settings.election_ms),
         deadline_ticks: u64::from(ticks(DEADLINE_MS)),

@@ -581,6 +581,13 @@ impl Options {
         }
     }
 
+    fn scrub_pause_ms(&self) -> u64 {
+        match self.has(Danger::FlipLog) || self.has(Danger::FlipSnapshot) {
+            true => 500,
+            false => kvorum_node::limits::SCRUB_PAUSE_MS,
+        }
+    }
+
     /// Returns the least work, in estimated nanoseconds, that a batch of commands must take for `node` to
     /// apply it on another thread in parallel; `None` for never.
     fn parallel_units_min(&self, node: usize) -> Option<u64> {
@@ -656,10 +663,7 @@ impl Options {
                 true => self.snapshot_after / 8,
                 false => LARGE_STATE_BYTES,
             },
-            scrub_pause_ticks: match self.has(Danger::FlipLog) || self.has(Danger::FlipSnapshot) {
-                true => 500,
-                false => kvorum_node::limits::SCRUB_PAUSE_MS,
-            } / self.tick_ms,
+            scrub_pause_ticks: self.scrub_pause_ms() / self.tick_ms,
             holds_upgrade: false,
             builds_indexes: true,
             evidence: kvorum_node::format::evidence::Evidence::default(),

@@ -56,7 +56,7 @@ kinds! {
     FilesMissing, "files_missing", Critical, "Take a backup now, and then replace the node.";
     CertificateExpired, "certificate_expired", Critical, RENEW;
     NodeDown, "node_down", Warning, "Start or replace the node.";
-    FileDamaged, "file_damaged", Warning, "Do not stop the node until it has repaired the file. Check its disk.";
+    FileDamaged, "file_damaged", Warning, "Keep the node running, and check its disk.";
     DiskLow, "disk_low", Warning, FREE_SPACE;
     MemoryLow, "memory_low", Warning, MAKE_ROOM;
     NodeNotReady, "node_not_ready", Warning, "If this lasts, read the node's log.";

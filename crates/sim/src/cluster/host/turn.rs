@@ -183,10 +183,7 @@ impl Host {
                     state.evidence = Evidence::decode(&bytes).expect("a node's own file");
                 }
                 Effect::PrepareSegment { segment } => self.prepare_later(state, segment),
-                Effect::FreeSegment { segment } => {
-                    cluster.hit(Mark::Recycled);
-                    state.free_segment(segment);
-                }
+                Effect::FreeSegment { segment } => state.free_segment(segment, cluster),
                 Effect::Notify { .. } if state.is_congested => {}
                 Effect::Send { to, frame, .. } | Effect::Notify { to, frame } => {
                     self.send(state, to, &frame);
@@ -353,7 +350,8 @@ impl State {
         }
     }
 
-    fn free_segment(&mut self, segment: SegmentId) {
+    fn free_segment(&mut self, segment: SegmentId, cluster: &Cluster) {
+        cluster.hit(Mark::Recycled);
         self.disk.free_segment(segment.0);
         self.flipped.take_if(|flipped| *flipped == segment);
         self.synced.retain(|frame| frame.segment != segment);
