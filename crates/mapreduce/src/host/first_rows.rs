@@ -5,7 +5,7 @@ use crate::function::{Record, split_pair};
 use crate::host::Request;
 use crate::host::plan::place;
 use crate::input::format::Format;
-use crate::input::read::{RecordOrigin, records};
+use crate::input::read::{RecordOrigin, header, records};
 use crate::input::split::{Chunk, Split, sample_each};
 use crate::input::table;
 use crate::job::Job;
@@ -47,6 +47,17 @@ fn read(
         },
     );
     fault
+}
+
+/// Returns true if `sum` or its like reads files without a given separator, and their header has a tab.
+pub(super) fn has_titles_with_tabs(job: &Job) -> Result<bool> {
+    let reads_pairs =
+        job.query.is_some() && job.format == Format::Kv && job.dialect.separator.is_none();
+    let first = beginnings(job).into_iter().next();
+    match first.filter(|chunk| reads_pairs && !is_url(&chunk.path)) {
+        Some(chunk) => Ok(header(&chunk, &job.cutter())?.1.contains(&b'\t')),
+        None => Ok(false),
+    }
 }
 
 /// Records in each chunk which numbers are ambiguous there, as `1.200` is beside `800`.

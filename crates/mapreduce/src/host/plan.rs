@@ -127,6 +127,11 @@ fn plan_records(
         }
         _ => splits_of_files(request, job)?,
     };
+    if !is_count(app) && request.format.is_none() && first_rows::has_titles_with_tabs(job)? {
+        // Such a file needs a table's checks for totals and ambiguous numbers.
+        job.dialect.separator = Some(b'\t');
+        job.splits = splits_of_files(request, job)?;
+    }
     if !is_count(app)
         && job
             .query

@@ -9,11 +9,12 @@ use serde::{Deserialize, Deserializer, Serializer};
 
 use crate::error::Error;
 
-/// The names of the markers and working files that jobs, systems and editors leave beside data.
-const MARKERS: &str = "_SUCCESS _SKIPPED* _job _logs _temporary _started_* _committed_* _metadata \
+/// The names of the markers and working files that jobs, systems and editors leave beside data. A `#`
+/// stands for a number.
+const MARKERS: &str = "_SUCCESS _SKIPPED* _job _logs _temporary _started_# _committed_# _metadata \
     _common_metadata _spark_metadata _delta_log __MACOSX __pycache__ .*.crc .DS_Store ._* .directory \
     .git .gitignore .gitattributes .gitkeep .keep .hg .svn .ipynb_checkpoints .*.swp .~lock.* ~$* \
-    Thumbs.db desktop.ini";
+    _committed_vacuum# Thumbs.db desktop.ini";
 
 /// Formats a path for results and messages. Invalid UTF-8, a tab and a line end become `\xNN`, so names stay
 /// distinct, and stay in their column. The URL of a web server loses its password.
@@ -36,7 +37,12 @@ fn is_marker(name: &str) -> bool {
         .split(' ')
         .any(|marker| match marker.split_once('*') {
             Some((start, end)) => name.starts_with(start) && name.ends_with(end),
-            None => name == marker,
+            None => match marker.strip_suffix('#') {
+                Some(start) => {
+                    name != start && name.trim_end_matches(|c: char| c.is_ascii_digit()) == start
+                }
+                None => name == marker,
+            },
         })
 }
 

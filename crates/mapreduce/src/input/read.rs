@@ -255,7 +255,7 @@ fn rows(
             return Ok(());
         }
         if let (Some(totals), Ok(cells)) = (&mut cutter.totals, rows.cells()) {
-            let verdict = if at.text.trim_ascii_end() == titles.trim_ascii_end() {
+            let verdict = if width != 1 && at.text.trim_ascii_end() == titles.trim_ascii_end() {
                 Ok(false)
             } else if width > 1 && cells.len() > width && !cells.texts().skip(width).all(<[u8]>::is_empty) {
                 Err(Error::bad_record(format!(

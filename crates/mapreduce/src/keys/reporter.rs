@@ -21,7 +21,7 @@ use crate::store::jobs::{Finish, Seen, Standing};
 const PATH: &str = "/api/v1/admin/job-reports";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long the job's process waits for the delivery of its last report.
-const LAST_TIMEOUT: Duration = Duration::from_secs(2);
+const LAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest command or error in a report. A node refuses large reports.
 const TEXT_CHARS_MAX: usize = 2000;
 

@@ -131,6 +131,33 @@ fn totals_in_json_and_in_sum_need_a_flag_too() {
 }
 
 #[test]
+fn a_header_makes_a_file_with_tabs_a_table() {
+    let error = table("name\tn\na\t1\nb\t2\nTotal\t3\n").error("--app top-k --header", &[]);
+    assert_says(&error, &["line 4", "--skip-totals"]);
+    let error = table("k\tv\na\t1.234\na\t2.567\na\t800\n").error("--app sum --header", &[]);
+    assert_says(&error, &["--decimal"]);
+    assert_eq!(
+        table("k\tv\na\t1\na\t2\n").result("--app sum --header", &[]),
+        ["a\t3"]
+    );
+}
+
+#[test]
+fn a_value_that_equals_the_only_title_is_not_dropped() {
+    let error = table("word\nword\n").error("--app count --separator , --header", &[]);
+    assert_says(&error, &["line 2", "--separator"]);
+}
+
+#[test]
+fn only_a_number_makes_a_committed_file_a_marker() {
+    let place = TestDirectory::new();
+    for name in ["in/_committed_orders", "in/_committed_17", "in/_started_4"] {
+        place.file(name, b"word\n");
+    }
+    assert_eq!(place.result("--app count", &[]), ["word\t1"]);
+}
+
+#[test]
 fn a_row_of_units_needs_a_flag() {
     for text in [
         "k,v\n,kg\na,1\nb,2\n",
