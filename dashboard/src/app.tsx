@@ -1,8 +1,9 @@
 // The frame around the pages: where one is, how the cluster does, and what to do when the node is gone.
-import { Component, useEffect, useState, type ReactNode } from "react";
+import { useEffect, useState, type ReactNode } from "react";
 import type { Overview } from "./api";
 import { BenchmarksPage } from "./benchmarks";
 import { ClusterPage } from "./cluster";
+import { Failures } from "./failures";
 import { moment } from "./format";
 import { HealthPage } from "./health";
 import { IndexesPage } from "./indexes";
@@ -113,27 +114,6 @@ function healthOf({ overview, lost, denial }: Live): { text: string; mood: "good
   const [worst] = overview.faults;
   const mood = worst?.severity === "critical" ? "bad" : "warning";
   return { text: summary(overview), mood: worst ? mood : "good" };
-}
-
-/** A page that fails takes no other with it, and says so. */
-class Failures extends Component<{ children: ReactNode }, { reason: string | null }> {
-  override state = { reason: null };
-
-  static getDerivedStateFromError(error: unknown) {
-    return { reason: String(error) };
-  }
-
-  override render() {
-    return this.state.reason === null ? (
-      this.props.children
-    ) : (
-      <section className="empty">
-        <h1>This page has failed</h1>
-        <p>Loading it again may help; the cluster is not concerned.</p>
-        <pre>{this.state.reason}</pre>
-      </section>
-    );
-  }
 }
 
 /** The node behind this page is silent. The others show the same. */

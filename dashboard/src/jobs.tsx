@@ -1,6 +1,7 @@
 // MapReduce jobs: how far they are, what went wrong on the way, and whether the work was evenly spread.
 import { useState } from "react";
 import type { AttemptLog, Job, Node, Partition, Standing } from "./api";
+import { Failures } from "./failures";
 import { bytes, count, duration, mean, moment, some } from "./format";
 import { usePolled } from "./live";
 import { Denied } from "./login";
@@ -25,7 +26,9 @@ export function JobsPage({ nodes }: { nodes: Node[] }) {
       {answer !== null && jobs.length === 0 && <NoJobs nodes={nodes} />}
       <ul className="jobs">
         {jobs.map((job) => (
-          <JobCard key={job.job} job={job} />
+          <Failures key={job.job} instead={<li className="card job">The report of {job.job} cannot be read.</li>}>
+            <JobCard job={job} />
+          </Failures>
         ))}
       </ul>
     </>
