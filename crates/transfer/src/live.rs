@@ -66,7 +66,9 @@ pub fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     let Import { target, report, .. } = &mut live.import;
     if let Some(source) = live.sources.first_mut() {
         let setup = runtime.block_on(Setup::read(source, report))?;
-        runtime.block_on(setup.copy(target, was_empty, report))?;
+        // A failed import is repeated, and an eviction policy would then drop keys that it has copied.
+        let is_whole = report.complaint(true, true).is_none();
+        runtime.block_on(setup.copy(target, was_empty && is_whole, report))?;
     }
     Ok(live.import.report)
 }

@@ -129,7 +129,18 @@ impl Setup {
                 .to_do
                 .push("# copy the users: the source refuses ACL LIST".into());
         }
-        for user in User::all_in(&listed) {
+        // Before Redis 6.2 there are no rules for channels, and every user has all.
+        let has = |word: &str| String::from_utf8_lossy(&listed).contains(word);
+        let knows_channels = has(" &") || has(" resetchannels");
+        for mut user in User::all_in(&listed) {
+            if !knows_channels {
+                let at = user
+                    .rules
+                    .iter()
+                    .position(|rule| matches!(rule[0], b'+' | b'-'));
+                user.rules
+                    .insert(at.unwrap_or(user.rules.len()), b"&*".to_vec());
+            }
             match user.refusal() {
                 Some(why) => report.leave_out(USERS, why),
                 None if user.name == DEFAULT
@@ -182,6 +193,12 @@ impl Setup {
         let is_open = find(DEFAULT).is_some_and(User::has_no_password);
         for user in &self.users {
             let own = find(&user.name);
+            // Pasted, the command would lock the operator out, or replace a password that is in use.
+            if user.name == DEFAULT && (there.is_empty() || user.rules.contains(&b"off".to_vec())) {
+                let advice = "# copy the user default by hand: routers and tools log in with it";
+                report.to_do.push(advice.into());
+                continue;
+            }
             let is_safe = match own {
                 // If the cluster does not list its users, this one may exist. And a user without a password
                 // would let anybody into a cluster that has one.
@@ -205,7 +222,11 @@ impl Setup {
                         && !user.has_no_password()
                 }
             };
-            let command = user.command(own.map_or(&[], |own| &own.passwords));
+            let mut command = user.command(own.map_or(&[], |own| &own.passwords));
+            if there.is_empty() {
+                // Without `reset`, a user that does exist keeps its passwords.
+                command.remove(3);
+            }
             report.users += u64::from(run_or_advise(target, &command, is_safe, report).await?);
         }
         Ok(())

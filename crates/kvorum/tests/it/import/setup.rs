@@ -134,7 +134,7 @@ fn an_importer_with_few_rights_copies_the_keys_and_prints_the_rest() {
             "--user=mover",
             "--password=m",
         ]);
-        assert!(said.contains("\n  ACL SETUSER shop reset #"), "{said}");
+        assert!(said.contains("\n  ACL SETUSER shop #"), "{said}");
         assert_eq!(say(&mut connect(own), "GETDEL shop:a"), "1");
     }
 }
