@@ -18,12 +18,12 @@ pub(super) fn check(survey: &Survey, nodes: &[u64]) -> Result<(), String> {
     let left = known.filter(|known| known.state == "in" && !nodes.contains(&known.node));
     let (left, groups) = (left.count(), survey.groups());
     let manager = groups.get(&MANAGER).and_then(|group| group.newest());
-    let voters = manager
-        .map(|manager| &manager.voters)
-        .filter(|voters| left < voters.len() && voters.iter().any(|voter| nodes.contains(voter)));
+    let voters = manager.map_or(&[][..], |manager| &manager.voters);
+    // While a voter is being replaced there is one more, and so an even number.
+    let count = voters.len().saturating_sub(1) | 1;
+    let stays = left < count && voters.iter().any(|voter| nodes.contains(voter));
     let why = facts(survey, &[]).obstacle_to_draining(nodes).or_else(|| {
-        let count = voters?.len();
-        Some(format!(
+        stays.then_some(format!(
             "the shard manager needs {count} nodes, but only {left} would be left"
         ))
     });
