@@ -31,14 +31,15 @@ fn flip_a_bit(path: &Path) {
         .rposition(|byte| *byte != 0)
         .expect("something");
     // Zeros may be the log's padding, which nobody needs.
-    let at = used / 2
-        + bytes[used / 2..]
-            .iter()
-            .position(|byte| *byte != 0)
-            .expect("the last");
-    let file = fs::File::options().write(true).open(path).expect("a file");
-    file.write_all_at(&[bytes[at] ^ 0x10], at as u64)
-        .expect("written");
+    let zeros = bytes[used / 2..].iter().take_while(|byte| **byte == 0);
+    flip_at(path, (used / 2 + zeros.count()) as u64);
+}
+
+fn flip_at(path: &Path, at: u64) {
+    let file = fs::File::options().read(true).write(true).open(path);
+    let (file, mut byte) = (file.expect("a file"), [0]);
+    file.read_exact_at(&mut byte, at).expect("read");
+    file.write_all_at(&[byte[0] ^ 0x10], at).expect("written");
 }
 
 /// Finished files only: a kill can leave a `.tmp` file, which the next start removes unread.
@@ -216,42 +217,37 @@ fn running_nodes_repair_their_files_and_say_so() {
     let dir = TempDir::new();
     let small = [("KVORUM_TEST_SEGMENT_BYTES", "4194304")];
     let mut nodes = cluster_with(&dir, 3, |_| Vec::new(), &small);
-    // Values that are longer than a piece of the check, and short ones.
-    write(&nodes[primary(&nodes)], 40, 700_000);
-    write(&nodes[primary(&nodes)], 30, 100);
+    // Values that are longer than a piece of the check, until the log has outgrown its size.
+    (0..12).for_each(|_| write(&nodes[primary(&nodes)], 5, 700_000));
+    write(&nodes[primary(&nodes)], 3, 100);
     wait_for_one_state(&nodes);
-    let counted = |node: &Node| {
-        node.status()?
-            .status?
-            .counters
-            .get("damaged_files")
-            .copied()
-    };
-    let flip_all = |folder: &str, prefix: &str, count: u64| {
+    let status_of = |node: &Node| node.status()?.status;
+    let counted = |node: &Node| status_of(node)?.counters.get("damaged_files").copied();
+    // `from_end` chooses the file, and `count` is the number of such files if it matters.
+    let flip_all = |folder: &str, prefix: &str, from_end: usize, count: Option<usize>| {
+        let before = counted(&nodes[0]).expect("a counter");
         for node in &nodes {
-            let find = || files_in(&node.dir.join(folder), prefix).into_iter().next();
-            flip_a_bit(&wait_for(prefix, find));
-        }
-        let began = std::time::Instant::now();
-        while !nodes.iter().all(|node| counted(node) == Some(count)) {
-            assert!(began.elapsed().as_secs() < 180, "{prefix} stays unnoticed");
-            std::thread::sleep(std::time::Duration::from_millis(200));
+            let path = wait_for(prefix, || {
+                status_of(node).filter(|status| status.queues.log_bytes <= 32 << 20)?;
+                let files = files_in(&node.dir.join(folder), prefix);
+                count
+                    .is_none_or(|count| files.len() == count)
+                    .then_some(())?;
+                files.into_iter().nth_back(from_end)
+            });
+            flip_at(&path, 100);
         }
         for node in &nodes {
             wait_for("the repair", || {
-                node.status()?.status.filter(|status| !status.repairing)
+                status_of(node)
+                    .filter(|status| status.counters["damaged_files"] > before && !status.repairing)
             });
         }
     };
-    for node in &nodes {
-        wait_for("the last snapshot", || {
-            let files = files_in(&node.dir.join("snapshots"), "group-1-snapshot-");
-            (files.len() == 1).then_some(())
-        });
-    }
-    flip_all("snapshots", "group-1-snapshot-", 1);
-    flip_all("lane-0", "wal-", 2);
-    flip_all("", "MANIFEST", 3);
+    // The last file of the log is made ahead, and holds nothing.
+    flip_all("lane-0", "wal-", 1, None);
+    flip_all("snapshots", "group-1-snapshot-", 0, Some(1));
+    flip_all("", "MANIFEST", 0, None);
     let cluster = format!("--cluster={}", nodes[0].http());
     let status = succeeds(&["ctl", &cluster, "status", "--check"]);
     assert!(
@@ -268,7 +264,7 @@ fn running_nodes_repair_their_files_and_say_so() {
     wait_for_one_state(&nodes);
     assert!(nodes.iter().all(|node| counted(node) == Some(0)));
     let port = nodes[primary(&nodes)].port;
-    for (key, len) in [("key-29", 100), ("key-39", 700_000)] {
+    for (key, len) in [("key-2", 100), ("key-4", 700_000)] {
         assert_eq!(
             eventually_idempotent(port, &["STRLEN", key]),
             Reply::Integer(len)

@@ -124,7 +124,7 @@ fn a_node_dies_and_the_command_on_the_page_starts_it() {
 
     browser.wait_for_text("in the last ten minutes");
     for (browser, http) in [(&mut browser, first), (other, second)] {
-        go(browser, "jobs", "No job is known yet");
+        go(browser, "cluster", "Everything is where it should be");
         wait_for("all nodes", || (traffic_at(http).nodes == 3).then_some(()));
         go(browser, "traffic", "in the last ten minutes");
         let shown = writes_in_chart(browser, end_ms);
