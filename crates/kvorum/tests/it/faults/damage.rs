@@ -249,7 +249,7 @@ fn running_nodes_repair_their_files_and_say_so() {
     flip_all("snapshots", "group-1-snapshot-", 0, Some(1));
     flip_all("", "MANIFEST", 0, None);
     let cluster = format!("--cluster={}", nodes[0].http());
-    let status = succeeds(&["ctl", &cluster, "status", "--check"]);
+    let status = succeeds(&["ctl", &cluster, "status"]);
     assert!(
         status.contains("check the disk of node 2, which has found 3 damaged files"),
         "{status}"
