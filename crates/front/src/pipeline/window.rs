@@ -178,10 +178,14 @@ mod tests {
 
     #[test]
     fn a_window_shrinks_also_in_the_ticks_that_its_node_misses() {
-        let mut window = Window::new(0, 500);
-        window.sent(100 << 16);
-        window.ended(100 << 16, Some(500));
-        window.tick(BURST_WINDOW_TICKS, decay(20, None));
-        assert_eq!(window.size() >> 16, 25);
+        for steps in [&[1; 20][..], &[20]] {
+            let mut window = Window::new(0, 500);
+            window.sent(100 << 16);
+            window.ended(100 << 16, Some(500));
+            for ticks in steps {
+                window.tick(BURST_WINDOW_TICKS, decay(*ticks, None));
+            }
+            assert_eq!(window.size() >> 16, 25);
+        }
     }
 }
