@@ -1,6 +1,5 @@
 """bench/soak tells growth from noise, and misses no failure."""
 
-import asyncio
 import unittest
 from collections.abc import Callable
 from typing import Any
@@ -8,7 +7,7 @@ from xml.etree import ElementTree
 
 from chart import PLOT_HEIGHT, PLOT_WIDTH, Panel, draw
 from processes import BenchError
-from resp_async import read_reply
+from resp_async import Replies, parse_reply
 from soak_report import (
     DISK_MB,
     JUDGED_FROM_WRITTEN_BYTES,
@@ -32,12 +31,6 @@ def misses(written_bytes: int = JUDGED_FROM_WRITTEN_BYTES, **from_second_800: An
     samples = [Sample(at, [5e8], [1e9], 4, 0, 0, 0, at - at % 120, False) for at in range(SECONDS)]
     samples[800:] = [sample._replace(**from_second_800) for sample in samples[800:]]
     return Report(SECONDS, [], Tally(), samples, [], written_bytes, 120, []).misses
-
-
-async def parse(data: bytes) -> Any:
-    reader = asyncio.StreamReader()
-    reader.feed_data(data)
-    return await read_reply(reader)
 
 
 class TrendTest(unittest.TestCase):
@@ -75,10 +68,32 @@ class ConditionsTest(unittest.TestCase):
             jobs.acknowledge(job)
         self.assertEqual(jobs.misses("jobs"), ["1 of 2 jobs did not arrive", "1 of 2 jobs arrived again"])
 
+
+class RepliesTest(unittest.IsolatedAsyncioTestCase):
     def test_an_error_inside_an_array_is_raised(self) -> None:
-        self.assertEqual(asyncio.run(parse(b"*3\r\n:-1\r\n$-1\r\n$3\r\n\r\n-\r\n")), [-1, None, "\r\n-"])
         with self.assertRaisesRegex(BenchError, "^OOM full$"):
-            asyncio.run(parse(b"*2\r\n+OK\r\n-OOM full\r\n"))
+            parse_reply(b"*2\r\n+OK\r\n-OOM full\r\n")
+
+    async def test_replies_may_be_cut_anywhere(self) -> None:
+        data = b"*3\r\n:-1\r\n$-1\r\n$3\r\n\r\n-\r\n+OK\r\n:7\r\n"
+        for cut in range(len(data)):
+            replies = Replies()
+            both = replies.take(2, 30)
+            replies.data_received(data[:cut])
+            replies.data_received(data[cut:])
+            self.assertEqual(await both, [[-1, None, "\r\n-"], "OK"])
+            self.assertEqual(await replies.take(1, 30), [7])
+
+    async def test_silence_after_an_earlier_reply_and_a_closed_connection_are_errors(self) -> None:
+        replies = Replies()
+        first = replies.take(1, 0.01)
+        replies.data_received(b"+OK\r\n")
+        await first
+        with self.assertRaisesRegex(BenchError, "^no reply"):
+            await replies.take(1, 0.05)
+        replies.connection_lost(None)
+        with self.assertRaisesRegex(BenchError, "closed"):
+            await replies.take(1, 30)
 
 
 class ChartTest(unittest.TestCase):
