@@ -49,7 +49,7 @@ fn read(
     fault
 }
 
-/// Returns true if `sum` or its like reads files without a given separator, and their header has a tab.
+/// Returns true if `count` or its like reads files without a given separator, and their header has a tab.
 pub(super) fn has_titles_with_tabs(job: &Job) -> Result<bool> {
     let reads_pairs =
         job.query.is_some() && job.format == Format::Kv && job.dialect.separator.is_none();

@@ -31,12 +31,13 @@ pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     let app = app_of(request, apps)?;
     let operation = app.and_then(|app| app.operation);
-    let names_fields = ["key", "value"]
-        .iter()
-        .any(|name| request.params.contains_key(*name));
+    let has_columns = match request.format {
+        None => request.dialect.header.is_some_and(|lines| lines > 0),
+        Some(format) => format == Format::Json,
+    };
     request
         .query
-        .check(app, names_fields || request.dialect.separator.is_some())?;
+        .check(app, has_columns || request.dialect.separator.is_some())?;
     let mut job = without_input(request, app)?;
     check_dialect(request, app, &job)?;
     Moments::during(|moments| match operation {
@@ -127,10 +128,9 @@ fn plan_records(
         }
         _ => splits_of_files(request, job)?,
     };
-    if !is_count(app) && request.format.is_none() && first_rows::has_titles_with_tabs(job)? {
+    if request.format.is_none() && first_rows::has_titles_with_tabs(job)? {
         // Such a file needs a table's checks for totals and ambiguous numbers.
         job.dialect.separator = Some(b'\t');
-        job.splits = splits_of_files(request, job)?;
     }
     if !is_count(app)
         && job

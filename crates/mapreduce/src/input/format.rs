@@ -121,6 +121,9 @@ fn parse_encoding(text: &str) -> Result<String, &'static str> {
     }
 }
 
+/// A record's key and value.
+type Pair<'a> = (&'a [u8], &'a [u8]);
+
 /// Splits a line into its key and its value.
 pub(crate) struct Cutter {
     pub(crate) format: Format,
@@ -196,9 +199,9 @@ impl Cutter {
         let pair = match self.format {
             Format::Lines | Format::Whole | Format::Table => Ok((&[][..], at.text)),
             Format::Kv => Ok(split_pair(at.text)),
-            Format::Json => match self.cut_document(at.text, Some(at)) {
-                Err(Error::Abandoned) => return Ok(()),
-                pair => pair,
+            Format::Json => match self.cut_unless_total(at).transpose() {
+                Some(pair) => pair,
+                None => return Ok(()),
             },
         };
         each(at, pair.map(|(key, value)| at.record(key, value)))
@@ -209,36 +212,46 @@ impl Cutter {
         self.key.is_some() || self.value.is_some()
     }
 
-    /// Returns a document's key and value. If it has a place `in_file` and is a total that `--skip-totals`
-    /// leaves out, the error is [`Error::Abandoned`].
-    pub(crate) fn cut_document<'a>(
+    /// Returns the key and value of a document in a file; `None` if `--skip-totals` leaves it out.
+    fn cut_unless_total<'a>(&'a mut self, at: &RecordOrigin<'a>) -> Result<Option<Pair<'a>>> {
+        let mut standard = Vec::new();
+        if let Some(totals) = &mut self.totals
+            && at.text.trim_ascii_start().starts_with(b"{")
+            && let Ok(document) = json::document(at.text, &mut standard)
+        {
+            let is_data = totals.is_data_document(&document, at)?;
+            return is_data
+                .then(move || self.cut_fields(at.text, &document))
+                .transpose();
+        }
+        self.cut_document(at.text).map(Some)
+    }
+
+    /// Returns a document's key and value.
+    pub(crate) fn cut_document<'a>(&'a mut self, line: &'a [u8]) -> Result<Pair<'a>> {
+        if !self.names_fields() {
+            return json::check(line).map(|()| (&[][..], line));
+        }
+        self.cut_fields(line, &json::document(line, &mut Vec::new())?)
+    }
+
+    fn cut_fields<'a>(
         &'a mut self,
         line: &'a [u8],
-        in_file: Option<&RecordOrigin<'_>>,
-    ) -> Result<(&'a [u8], &'a [u8])> {
-        if !self.names_fields() {
-            json::check(line)?;
-            return Ok((&[], line));
-        }
-        let mut standard = Vec::new();
-        let document = json::document(line, &mut standard)?;
-        if let (Some(totals), Some(at)) = (&mut self.totals, in_file)
-            && !totals.is_data_document(&document, at)?
-        {
-            return Err(Error::Abandoned);
-        }
+        document: &json::Object<'_>,
+    ) -> Result<Pair<'a>> {
         if let Some(path) = &self.key {
-            self.key_text = json::field(&document, path)?;
+            self.key_text = json::field(document, path)?;
         }
         let Some(path) = &self.value else {
             return Ok((&self.key_text, line));
         };
-        self.value_text = json::field(&document, path)?;
+        self.value_text = json::field(document, path)?;
         Ok((&self.key_text, &self.value_text))
     }
 
     /// Splits a row. By default the first column is the key, and the others, joined by tabs, are the value.
-    pub(crate) fn cut_row(&mut self, columns: Cells<'_>, separator: u8) -> Result<(&[u8], &[u8])> {
+    pub(crate) fn cut_row(&mut self, columns: Cells<'_>, separator: u8) -> Result<Pair<'_>> {
         if columns.len() == 1 {
             let separator = char::from(separator);
             return Err(Error::bad_record(format!(
@@ -304,19 +317,19 @@ mod tests {
             .map(|(name, field)| (name.into(), field.into()));
         let mut cutter = Cutter::new(Format::Json, Dialect::default(), &params.into());
         let cut = cutter
-            .cut_document(br#"{"user":{"name":"ada\tl"},"bytes":12}"#, None)
+            .cut_document(br#"{"user":{"name":"ada\tl"},"bytes":12}"#)
             .expect("both fields");
         assert_eq!(cut, (&b"ada l"[..], &b"12"[..]));
         assert_matches!(
-            cutter.cut_document(b"{\"bytes\":1}", None),
+            cutter.cut_document(b"{\"bytes\":1}"),
             Err(Error::BadRecord(_))
         );
-        assert_matches!(cutter.cut_document(b"{", None), Err(Error::BadRecord(_)));
+        assert_matches!(cutter.cut_document(b"{"), Err(Error::BadRecord(_)));
         let mut cutter = Cutter::new(Format::Json, Dialect::default(), &BTreeMap::new());
         assert_eq!(
-            cutter.cut_document(b"[1]", None).expect("a document"),
+            cutter.cut_document(b"[1]").expect("a document"),
             (&b""[..], &b"[1]"[..])
         );
-        assert!(cutter.cut_document(b"[1", None).is_err());
+        assert!(cutter.cut_document(b"[1").is_err());
     }
 }

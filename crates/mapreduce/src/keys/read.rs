@@ -67,9 +67,9 @@ pub(crate) fn records(
             Format::Kv => Ok((key, &value[..])),
             Format::Json if entry.type_name == b"hash" && cutter.names_fields() => {
                 line = object_of(entry.value);
-                cutter.cut_document(&line, None)
+                cutter.cut_document(&line)
             }
-            Format::Json => cutter.cut_document(&value, None),
+            Format::Json => cutter.cut_document(&value),
             Format::Lines | Format::Whole | Format::Table => {
                 line = [key, &b"\t"[..], &value].concat();
                 Ok((&b""[..], &line[..]))

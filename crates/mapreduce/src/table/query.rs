@@ -114,7 +114,7 @@ impl Query {
     }
 
     /// Refuses flags that do not apply to `app`, which is `None` for shell commands. `has_columns` says that
-    /// the other flags name a separator or JSON fields.
+    /// the other flags name a separator, a header or JSON.
     pub(crate) fn check(&self, app: Option<&App>, has_columns: bool) -> Result<()> {
         let (group, join) = (Operation::Group, Operation::Join);
         let (operation, aggregates) = (

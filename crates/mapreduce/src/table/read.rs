@@ -71,7 +71,6 @@ impl CsvShape {
             first.first() == name.as_bytes().first() && first == name.as_bytes()
         };
         cells.len() == self.width
-            && !first.is_empty()
             && !self.header.as_ref().is_some_and(is_name)
             && !may_have_label(cells)
     }

@@ -52,6 +52,8 @@ const QUALIFIERS: [&str; 8] = [
     "geral",
     "complessivo",
 ];
+/// The labels of a mean. They count only at the end of a file, since elsewhere they are common as grades.
+const MEANS: [&str; 5] = ["average", "mean", "durchschnitt", "mittelwert", "moyenne"];
 /// The characters between the words of a label.
 const SEPARATORS: [char; 5] = [' ', '-', ':', '*', '\u{a0}'];
 /// The first word of a footnote.
@@ -84,7 +86,8 @@ const SENTENCE_WORDS: usize = 5;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extra {
     Total,
-    /// The label has other words too, as in `Oslo Total` or `Dim Sum`. Even `--skip-totals` leaves it open.
+    /// The label has other words too, as in `Oslo Total` or `Dim Sum`, or the row has other texts, as in
+    /// `Total,France,1`. Even `--skip-totals` leaves it open.
     NameOrTotal,
     Footnote,
     /// A row below the header with words above columns of numbers, such as `kg`.
@@ -127,7 +130,7 @@ impl Totals {
             [b'"', text @ .., b'"'] => may_be_label(text) || text.starts_with(b"\\u"),
             _ => false,
         };
-        if !fields.iter().any(|(_, value)| may_be(value)) {
+        if !at.is_last && !fields.iter().any(|(_, value)| may_be(value)) {
             return Ok(true);
         }
         let texts = Vec::from_iter(
@@ -136,14 +139,7 @@ impl Totals {
                 .filter_map(|(_, value)| json::content(value).ok()),
         );
         let texts = || texts.iter().map(|text| text.as_bytes());
-        let has_only_amounts = || texts().all(|text| is_amount(text) || is_filler(text));
-        let extra = if texts().any(is_bare_label) {
-            (at.is_last || has_only_amounts()).then_some(Extra::Total)
-        } else {
-            (texts().take(2).any(is_label) && (at.is_last || has_only_amounts()))
-                .then_some(Extra::NameOrTotal)
-        };
-        self.settle(extra.filter(|_| texts().any(is_amount)), at)
+        self.settle(total(texts, true, at.is_last), at)
     }
 
     pub(super) fn settle(&mut self, extra: Option<Extra>, at: &RecordOrigin<'_>) -> Result<bool> {
@@ -175,7 +171,8 @@ impl Totals {
 /// A fast pre-check for a total: false for nearly every other row, and cheap enough for all.
 #[inline(always)]
 pub(crate) fn may_have_label(cells: Cells<'_>) -> bool {
-    may_be_label(cells.get(0).text) || may_be_label(cells.get(1).text)
+    let first = cells.get(0).text;
+    first.is_empty() || may_be_label(first) || may_be_label(cells.get(1).text)
 }
 
 #[inline(always)]
@@ -208,21 +205,46 @@ fn may_be_label(text: &[u8]) -> bool {
 
 /// Returns whether the current row looks like a total or a footnote; `None` for data. `width` counts columns.
 fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
-    let is_last = || rows.ends_with_only(|next| filled(next).count() < 2 || is_note(next, width));
-    let has_amount = || filled(cells).any(is_amount);
     if width < 2 {
-        None
-    } else if is_total(cells, is_bare_label)
-        || filled(cells).next().is_some_and(is_bare_label) && has_amount() && is_last()
-    {
-        Some(Extra::Total)
-    } else if rows.is_near_end() && is_note(cells, width) && is_last() {
-        Some(Extra::Footnote)
-    } else {
-        let has_label =
-            filled(cells).next().is_some_and(is_label) || filled(cells).any(is_bare_label);
-        (is_total(cells, is_label) || has_label && has_amount() && is_last())
-            .then_some(Extra::NameOrTotal)
+        return None;
+    }
+    let is_last = rows.ends_with_only(|next| {
+        let is_summary = |text| is_bare_label(text) || is_mean(text);
+        filled(next).count() < 2
+            || is_note(next, width)
+            || filled(next).next().is_some_and(is_summary)
+    });
+    // To search all cells of all rows would slow down every job.
+    match total(|| cells.texts(), is_last, is_last) {
+        None | Some(Extra::NameOrTotal) if is_last && is_note(cells, width) => {
+            Some(Extra::Footnote)
+        }
+        extra => extra,
+    }
+}
+
+/// Returns whether a row of any format looks like a total. The label is the first text or the second cell. If
+/// `searches_all`, any other cell may hold a label that has no other words.
+fn total<'a, Texts: Iterator<Item = &'a [u8]>>(
+    texts: impl Fn() -> Texts,
+    searches_all: bool,
+    is_last: bool,
+) -> Option<Extra> {
+    let leading = || texts().take(texts().take_while(|text| text.is_empty()).count().max(1) + 1);
+    let has_label = leading().any(is_label);
+    let is_bare = has_label && leading().any(is_bare_label)
+        || searches_all && texts().any(is_bare_label)
+        || is_last && texts().find(|text| !is_missing(text)).is_some_and(is_mean);
+    if !(is_bare || has_label) || !texts().any(is_amount) {
+        return None;
+    }
+    let has_no_names = texts()
+        .skip(1)
+        .all(|text| is_amount(text) || is_filler(text));
+    match (is_bare, is_last || has_no_names) {
+        (true, true) => Some(Extra::Total),
+        (false, false) => None,
+        _ => Some(Extra::NameOrTotal),
     }
 }
 
@@ -234,23 +256,16 @@ fn lower_case(text: &[u8]) -> String {
     String::from_utf8_lossy(text).trim().to_lowercase()
 }
 
-/// Returns true if a row has a label like `Total`, followed only by amounts and fillers such as `NA`. The
-/// label must be in the first non-empty cell or in the second cell.
-fn is_total(cells: Cells<'_>, accepts_label: fn(&[u8]) -> bool) -> bool {
-    let first = cells.texts().take_while(|text| text.is_empty()).count();
-    [first, 1].into_iter().any(|at| {
-        let rest = || cells.texts().skip(at + 1);
-        accepts_label(cells.get(at).text)
-            && rest().any(is_amount)
-            && rest().all(|text| is_amount(text) || is_filler(text))
-    })
+fn is_missing(text: &[u8]) -> bool {
+    text.is_empty() || is_common_placeholder(text)
 }
 
 fn is_filler(text: &[u8]) -> bool {
-    text.is_empty()
-        || is_common_placeholder(text)
-        || text.eq_ignore_ascii_case(b"all")
-        || is_label(text)
+    is_missing(text) || text.eq_ignore_ascii_case(b"all") || is_label(text)
+}
+
+fn is_mean(text: &[u8]) -> bool {
+    MEANS.contains(&lower_case(text).trim_matches(SEPARATORS))
 }
 
 fn is_label(text: &[u8]) -> bool {

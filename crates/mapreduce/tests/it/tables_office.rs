@@ -107,11 +107,6 @@ fn totals_in_json_and_in_sum_need_a_flag_too() {
             }
         }
     }
-    let company = format!("{{\"k\":\"Total\",\"unit\":\"EUR\",\"v\":4}}\n{rows}");
-    assert_eq!(
-        group(&company, "--sum v --split-size 9"),
-        ("7".into(), String::new())
-    );
     let subtotal = format!("{rows}\n{{\"k\":\"Subtotal\",\"v\":3}}\n{rows}");
     assert_eq!(group(&subtotal, "--sum v --skip-totals").0, "6");
     assert_eq!(group(&subtotal, "--sum v --where k!=Subtotal").0, "6");
@@ -130,10 +125,83 @@ fn totals_in_json_and_in_sum_need_a_flag_too() {
     assert_eq!(table("total\t5\n").result("--app top-k", &[]), ["total\t5"]);
 }
 
+/// The same rows as CSV and as JSON Lines. Each has the cells `k`, `unit` and `v`.
+fn in_both_formats(rows: &str) -> [String; 2] {
+    let document = |row: &str| {
+        let cells = Vec::from_iter(row.split(','));
+        format!(
+            "{{\"k\":{:?},\"unit\":{:?},\"v\":{}}}\n",
+            cells[0], cells[1], cells[2]
+        )
+    };
+    [
+        format!("k,unit,v\n{rows}"),
+        rows.lines().map(document).collect(),
+    ]
+}
+
+#[test]
+fn a_total_with_other_texts_stops_a_job_wherever_it_stands() {
+    let rows = "a,EUR,1\n".repeat(1000);
+    for text in in_both_formats(&format!("{rows}Total,EUR,1000\n{rows}")) {
+        for flags in ["", "--skip-totals", "--split-size 3K"] {
+            let error = table(&text).error(&format!("--app group --sum v {flags}"), &[]);
+            assert_says(&error, &["a name or a total", "--where", "--keep-totals"]);
+        }
+        assert_eq!(group(&text, "--sum v --where k!=Total").0, "2000");
+        assert_eq!(group(&text, "--sum v --keep-totals").0, "3000");
+    }
+    let place = table(&format!("{rows},,Total,1000\n{rows}"));
+    assert_says(
+        &place.error("--app count --separator ,", &[]),
+        &["line 1001", "--skip-totals"],
+    );
+}
+
+#[test]
+fn a_mean_is_a_total_only_at_the_end() {
+    for end in [
+        "Average,EUR,2",
+        "MEAN:,,2",
+        "Subtotal,EUR,4",
+        "Grand total,EUR,4",
+    ] {
+        for text in in_both_formats(&format!("a,EUR,1\nb,EUR,3\n{end}\n")) {
+            assert_says(
+                &table(&text).error("--app group --sum v", &[]),
+                &["--skip-totals"],
+            );
+            assert_eq!(group(&text, "--sum v --skip-totals").0, "4");
+        }
+    }
+    for end in ["Total,4\nAverage,2", "Average,2\nTotal,4\nSource: office"] {
+        assert_eq!(
+            group(&format!("k,v\na,1\nb,3\n{end}\n"), "--sum v --skip-totals").0,
+            "4"
+        );
+    }
+    for text in in_both_formats("Good,,1\nAverage,,2\nPoor,,4\n") {
+        assert_eq!(group(&text, "--sum v"), ("7".into(), String::new()));
+    }
+}
+
+#[test]
+fn count_stops_at_a_total_in_json_without_named_fields() {
+    let [_, text] = in_both_formats("a,EUR,1\nb,EUR,2\nTotal,EUR,3\n");
+    let (place, count) = (table(&text), "--app count --format json");
+    assert_says(&place.error(count, &[]), &["line 3", "--skip-totals"]);
+    assert_eq!(place.result(count, &["--skip-totals"]), ["\t2"]);
+    assert_eq!(place.result(count, &["--keep-totals"]), ["\t3"]);
+    assert_eq!(table("[1]\n2\n\"Total\"\n").result(count, &[]), ["\t3"]);
+}
+
 #[test]
 fn a_header_makes_a_file_with_tabs_a_table() {
-    let error = table("name\tn\na\t1\nb\t2\nTotal\t3\n").error("--app top-k --header", &[]);
-    assert_says(&error, &["line 4", "--skip-totals"]);
+    let place = table("name\tn\na\t1\nb\t1\nTotal\t2\n");
+    for flags in ["--app top-k --header", "--app count --header"] {
+        assert_says(&place.error(flags, &[]), &["line 4", "--skip-totals"]);
+        assert_eq!(place.result(flags, &["--skip-totals"]), ["a\t1", "b\t1"]);
+    }
     let error = table("k\tv\na\t1.234\na\t2.567\na\t800\n").error("--app sum --header", &[]);
     assert_says(&error, &["--decimal"]);
     assert_eq!(
@@ -188,7 +256,8 @@ fn a_row_of_units_needs_a_flag() {
 
 #[test]
 fn data_that_resembles_totals_or_footnotes_stays() {
-    let text = "k,land,v\nTotal,France,1\nNote: a film,,\nSummer,,2\nsource:1,,3\nNew York,,\n";
+    let text =
+        "k,land,v\nTotal Energies,France,1\nNote: a film,,\nSummer,,2\nsource:1,,3\nNew York,,\n";
     assert_eq!(
         group(text, "--count --sum v --skip-totals"),
         ("5,6".into(), String::new())
