@@ -68,7 +68,8 @@ pub(crate) fn read(
                 if !clean(&text).trim_ascii().is_empty() || next.is_some() && offset > 0 =>
             {
                 return fail(
-                    "text follows the JSON array: give a file one array, or see --format lines",
+                    "text follows the JSON array: give a file one array, or read an array in each line with \
+                     --format lines",
                 );
             }
             (false, None) => return Ok(offset + len as u64),

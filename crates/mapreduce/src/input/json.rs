@@ -119,7 +119,8 @@ pub(crate) fn find_nested<'a>(
             Some(text @ [b'{', ..]) => find_nested(&entries(text)?, inner, find)?,
             Some([b'[', items @ ..]) if items.trim_ascii().starts_with(b"{") => {
                 return Err(Error::bad_record(format!(
-                    "{outer:?} is an array, so {path:?} names no single field"
+                    "{outer:?} is an array, so {path:?} names no single field: unpack it, for example with \
+                     jq -c '.{outer}[]'"
                 )));
             }
             _ => None,

@@ -423,6 +423,46 @@ fn a_json_array_streams_like_json_lines() {
 }
 
 #[test]
+fn arrays_that_hide_records_are_named() {
+    let place = TestDirectory::new();
+    let long = format!("[{{\"k\":\"{}\"}},{{}}]\n[{{}}]\n", "x".repeat(9000));
+    place.file("in", long.as_bytes());
+    let error = place.error("--app count --format json", &[]);
+    assert_says(
+        &error,
+        &["line 2", "an array in each line", "--format lines"],
+    );
+    assert_eq!(place.result("--app count --format lines", &[]), ["\t2"]);
+
+    place.file("in", br#"{"data":[{"v":1},{"v":2}]}"#);
+    for flags in [
+        "--app group --sum data.v",
+        "--app sum --format json --param value=data.v",
+    ] {
+        assert_says(
+            &place.error(flags, &[]),
+            &["is an array", "jq -c '.data[]'"],
+        );
+    }
+    assert_says(
+        &place.error("--app group --sum v", &[]),
+        &["the columns are \"data\""],
+    );
+}
+
+#[test]
+fn distinct_ignores_how_files_were_saved_but_not_the_form_of_accents() {
+    let place = TestDirectory::new();
+    place.file("in/unix", "a\n\u{e9}\n".as_bytes());
+    place.file("in/windows", "\u{feff}a\r\ne\u{301}\r\n".as_bytes());
+    place.file("in/utf16", b"\xff\xfea\0\r\0\n\0\xe9\0");
+    assert_eq!(
+        place.result("--app distinct", &[]),
+        ["a", "e\u{301}", "\u{e9}"]
+    );
+}
+
+#[test]
 fn nan_as_python_writes_it_is_null() {
     let place = TestDirectory::new();
     let lines = r#"{"k": "\"NaN", "v": NaN, "w": [-Infinity]}
