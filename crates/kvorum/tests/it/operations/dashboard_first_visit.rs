@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use kvorum_base::slot::slot_of_key;
-use kvorum_server::control::client::get;
+use kvorum_server::control::client::{get, post};
 use kvorum_server::control::overview::Overview;
 use serde_json::{Value, json};
 
@@ -45,6 +45,7 @@ fn a_new_user_finds_jobs_keys_and_benchmarks() {
     visit.disk();
     visit.new_shards();
     assert_eq!(visit.browser.complaints(), [""; 0]);
+    visit.unreadable_report();
     up.interrupt();
     let _up = Up::launch(&visit.dir, port, 3, &flags);
     go(&mut visit.browser, "jobs", "no_such_program");
@@ -130,6 +131,34 @@ impl Visit {
         assert_eq!(count, 4);
     }
 
+    /// The browser logs the failure of the report's card, so this comes after the check of its complaints.
+    fn unreadable_report(&mut self) {
+        let report =
+            json!({"job": "odd", "state": "running", "standing": {"program": {"name": "wc"}}});
+        let http = format!("127.0.0.1:{}", self.port + 201);
+        post::<()>(&http, "/api/v1/admin/job-reports", &report, None).expect("accepted");
+        go(
+            &mut self.browser,
+            "jobs",
+            "The report of odd cannot be read.",
+        );
+        assert!(says(&mut self.browser, "no_such_program"));
+    }
+
+    /// Waits until the page says where a key is. The primary may change meanwhile.
+    fn locates(&mut self, key: &str) {
+        let slot = slot_of_key(key.as_bytes()).get();
+        wait_for("the key's location", || {
+            let primary = self.overview().shards[0].group.primary?;
+            let others = Vec::from_iter((1..=3).filter(|node| *node != primary));
+            let location = format!(
+                "slot {slot}, shard-1, primary on node {primary}, replicas on nodes {} and {}",
+                others[0], others[1]
+            );
+            says(&mut self.browser, &location).then_some(())
+        });
+    }
+
     /// Types into a field, so that the page notices.
     fn enter(&mut self, selector: &str, text: &str) {
         let field = format!("document.querySelector({selector:?})");
@@ -145,8 +174,6 @@ impl Visit {
     }
 
     fn keys(&mut self) {
-        let primary = self.overview().shards[0].group.primary.expect("a primary");
-        let others = Vec::from_iter((1..=3).filter(|node| *node != primary));
         for (key, pattern, shown) in [
             (r"App\Models\User:1", r"App\Models\*", r"App\Models\User:1"),
             (r"\\host\new[1]", r"\\host\new[1]", r"\\host\new[1]"),
@@ -158,12 +185,6 @@ impl Visit {
                     .expect("a reply"),
                 ok()
             );
-            let location = format!(
-                "slot {}, shard-1, primary on node {primary}, replicas on nodes {} and {}",
-                slot_of_key(key.as_bytes()).get(),
-                others[0],
-                others[1]
-            );
             go(&mut self.browser, "keys", "order:1");
             self.search(pattern);
             wait_for("the search", || {
@@ -172,11 +193,11 @@ impl Visit {
             assert_eq!(text_of(&mut self.browser, "td a"), shown);
             click(&mut self.browser, shown);
             assert_eq!(text_of(&mut self.browser, "pre"), r"C:\new");
-            assert!(says(&mut self.browser, &location), "{location}");
+            self.locates(key);
             look_at(&mut self.browser, "key");
             go(&mut self.browser, "slots", "Where is the key");
             self.enter(".finder input", shown);
-            self.browser.wait_for_text(&location);
+            self.locates(key);
         }
         go(&mut self.browser, "keys", "order:1");
         self.search("new:*");
@@ -222,11 +243,15 @@ impl Visit {
         );
         let figures = self.figures();
         for (point, nodes) in [1, 3, 5, 10].iter().enumerate() {
-            let reads = result["points"][point]["reads_per_second"].as_f64();
+            let rates = ["reads", "writes", "replicated"].map(|name| {
+                let rate = result["points"][point][format!("{name}_per_second")].as_f64();
+                format!("{:.0}", rate.expect("a rate"))
+            });
             let row = figures.lines().nth(point).unwrap_or_default();
             assert!(row.starts_with(&format!("{nodes} node")), "{figures}");
-            assert!(
-                row.contains(&format!("\t{:.0}\t", reads.expect("a rate"))),
+            assert_eq!(
+                Vec::from_iter(row.split('\t').skip(1).take(3)),
+                rates,
                 "{figures}"
             );
         }
