@@ -139,7 +139,7 @@ impl Totals {
                 .filter_map(|(_, value)| json::content(value).ok()),
         );
         let texts = || texts.iter().map(|text| text.as_bytes());
-        self.settle(total(texts, true, at.is_last), at)
+        self.settle(total(texts, at.is_last), at)
     }
 
     pub(super) fn settle(&mut self, extra: Option<Extra>, at: &RecordOrigin<'_>) -> Result<bool> {
@@ -172,7 +172,8 @@ impl Totals {
 #[inline(always)]
 pub(crate) fn may_have_label(cells: Cells<'_>) -> bool {
     let first = cells.get(0).text;
-    first.is_empty() || may_be_label(first) || may_be_label(cells.get(1).text)
+    let is_label_at = |at, text| may_be_label(text) && (at < 2 || is_bare_label(text));
+    first.is_empty() || (cells.texts().enumerate()).any(|(at, text)| is_label_at(at, text))
 }
 
 #[inline(always)]
@@ -214,8 +215,7 @@ fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
             || is_note(next, width)
             || filled(next).next().is_some_and(is_summary)
     });
-    // To search all cells of all rows would slow down every job.
-    match total(|| cells.texts(), is_last, is_last) {
+    match total(|| cells.texts(), is_last) {
         None | Some(Extra::NameOrTotal) if is_last && is_note(cells, width) => {
             Some(Extra::Footnote)
         }
@@ -223,17 +223,15 @@ fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
     }
 }
 
-/// Returns whether a row of any format looks like a total. The label is the first text or the second cell. If
-/// `searches_all`, any other cell may hold a label that has no other words.
+/// Returns whether a row of any format looks like a total. The label is the first text or the second cell.
+/// Any other cell may hold a label that has no other words.
 fn total<'a, Texts: Iterator<Item = &'a [u8]>>(
     texts: impl Fn() -> Texts,
-    searches_all: bool,
     is_last: bool,
 ) -> Option<Extra> {
     let leading = || texts().take(texts().take_while(|text| text.is_empty()).count().max(1) + 1);
     let has_label = leading().any(is_label);
-    let is_bare = has_label && leading().any(is_bare_label)
-        || searches_all && texts().any(is_bare_label)
+    let is_bare = texts().any(is_bare_label)
         || is_last && texts().find(|text| !is_missing(text)).is_some_and(is_mean);
     if !(is_bare || has_label) || !texts().any(is_amount) {
         return None;

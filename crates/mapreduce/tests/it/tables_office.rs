@@ -159,6 +159,17 @@ fn a_total_with_other_texts_stops_a_job_wherever_it_stands() {
 }
 
 #[test]
+fn the_label_of_a_subtotal_may_be_in_any_column() {
+    let rows = "2024,Oslo,tea,1\n".repeat(1000);
+    let text = format!("year,city,item,v\n{rows}2024,Oslo,Total,1000\n{rows}");
+    let error = table(&text).error("--app group --sum v", &[]);
+    assert_says(&error, &["line 1002", "--where"]);
+    assert_eq!(group(&text, "--sum v --where item!=Total").0, "2000");
+    let film = text.replace("Total", "Total Recall");
+    assert_eq!(group(&film, "--sum v"), ("3000".into(), String::new()));
+}
+
+#[test]
 fn a_mean_is_a_total_only_at_the_end() {
     for end in [
         "Average,EUR,2",
