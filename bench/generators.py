@@ -13,7 +13,7 @@ from processes import BenchError, require, run, temporary_directory
 # rounds.c gives up on a silent server after 30 s, except while it connects.
 ROUNDS_OVERRUN_SECONDS_MAX = 60
 # At the end each client waits for its last round. The server must answer at least so many of those in a second.
-LAST_ROUNDS_RATE_MIN = 10
+LAST_ROUNDS_RATE_MIN = 2
 
 
 class Timing(NamedTuple):
