@@ -17,7 +17,7 @@ use std::ops::Range;
 
 use kvorum_base::{ConnId, Index, NodeId};
 use kvorum_front::{Origin, Pacer, ReplyTo};
-use kvorum_kv::{Keyspace, Spec, keys_of};
+use kvorum_kv::{Keys, Keyspace, Spec, keys_of};
 use kvorum_resp::Args;
 
 use super::gathering::Gathering;
@@ -141,9 +141,10 @@ impl Round {
                 break;
             }
             if done == warm {
-                warm += (keyspace.table()).warm(&self.reads[done..], |read| {
-                    keys_of(read.spec, self.args(read))
-                });
+                // A burst prefetches its own keys, and listing them here would decode it twice.
+                let single =
+                    (self.reads[done..].iter()).take_while(|read| read.spec.keys != Keys::Burst);
+                warm += (keyspace.table()).warm(single, |read| keys_of(read.spec, self.args(read)));
             }
             done += 1;
             let (pipeline, since_tick) = (read.reply_to.pipeline(), read.since_tick);
