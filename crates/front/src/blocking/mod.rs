@@ -141,6 +141,7 @@ impl Blocking {
             has_run: false,
             refusals: 0,
             until_tick: cx.env.now_tick.saturating_add(ticks),
+            first_deadline_tick: cx.env.deadline_tick(),
             again_ticks: claimed_idle_ms(call.spec, call.args).map(|ms| {
                 (ms / cx.env.config.tick_ms / 10).clamp(WAITS_MAP_TICKS / 10, WAITS_MAP_TICKS)
             }),
@@ -172,7 +173,9 @@ impl Blocking {
         let Some(wait) = self.clients.get_mut(&conn).filter(|wait| !wait.is_tried) else {
             return;
         };
-        if cx.clients.pause.holds(wait.spec, cx.env.now_tick) {
+        if wait.is_abandoned(cx) {
+            self.hang_up(cx, conn);
+        } else if cx.clients.pause.holds(wait.spec, cx.env.now_tick) {
             self.paused.insert(conn);
         } else if wait.probes() {
             self.probe_or_try(cx, conn);
@@ -241,6 +244,13 @@ impl Blocking {
             Some(end) => self.wait_ends(cx, conn, |replies| end.reply(replies)),
             None => self.go_on(cx, conn),
         }
+    }
+
+    /// Ends a wait without a reply, by closing the connection.
+    fn hang_up(&mut self, cx: &mut Context, conn: ConnId) {
+        let seq = self.clients[&conn].request_id.seq;
+        cx.clients[conn].connection.close_before(seq);
+        self.wait_ends(cx, conn, |replies| End::TimeOver.reply(replies));
     }
 
     fn wait_ends(&mut self, cx: &mut Context, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {

@@ -16,7 +16,7 @@ use kvorum_kv::burst::{Answers, Builder, LOGGED};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Replies, Version};
 
-use super::{Blocking, End, Wait};
+use super::{Blocking, Wait};
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
 use crate::dispatch::table::Owner;
@@ -150,7 +150,7 @@ impl Blocking {
             .clients
             .pause
             .holds(self.clients[&conn].spec, cx.env.now_tick);
-        let is_withdrawn = is_paused || self.is_over(conn);
+        let is_withdrawn = is_paused || self.is_over(conn) || self.clients[&conn].is_abandoned(cx);
         if is_withdrawn {
             self.try_failed(cx, conn);
         }
@@ -235,10 +235,7 @@ impl Blocking {
                     Outcome::Done(reply).write_reply(replies);
                 });
             } else if is_unknown && wait.spec.is_write() {
-                cx.clients[conn]
-                    .connection
-                    .close_before(wait.request_id.seq);
-                self.wait_ends(cx, conn, |replies| End::TimeOver.reply(replies));
+                self.hang_up(cx, conn);
             } else if own.len() == members {
                 wait.found_nothing(cx.env.now_tick);
                 self.try_failed(cx, conn);

@@ -32,6 +32,8 @@ pub(super) struct Wait {
     /// The number of consecutive refusals of batches that contained this client's command.
     pub(super) refusals: u32,
     pub(super) until_tick: u64,
+    /// The deadline that the request had when it arrived. Each probe and attempt has a later one.
+    pub(super) first_deadline_tick: u64,
     /// For XREADGROUP with CLAIM only: the ticks after which the command is retried even without a wake-up.
     pub(super) again_ticks: Option<u64>,
     pub(super) is_tried: bool,
@@ -86,6 +88,12 @@ impl Wait {
     /// not yet reported that its keys are empty.
     pub(super) fn is_undecided(&self) -> bool {
         self.is_tried || self.probes() && self.nothing_tick.is_none()
+    }
+
+    /// Returns true if the client has probably left, so that an element popped for it would be lost. A client
+    /// that has only closed its sending half looks the same, and gets the time of any other request.
+    pub(super) fn is_abandoned(&self, cx: &Context) -> bool {
+        cx.clients[self.request_id.conn].has_ended && cx.env.has_passed(self.first_deadline_tick)
     }
 
     /// Returns why the wait ends at `tick` if the keys are still empty; `None` if it continues.

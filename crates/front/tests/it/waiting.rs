@@ -11,7 +11,7 @@ use kvorum_front::limits::STILL_TICKS;
 
 use crate::scenes::{args_from, ask, bulk, ok, run_until};
 use crate::setup::seeds;
-use crate::world::{KEYS, Reply, World};
+use crate::world::{DEADLINE_TICKS, KEYS, Reply, World};
 
 /// One who pushes or takes, one request after the other.
 struct Worker {
@@ -355,7 +355,26 @@ fn an_unknown_pop_over_slots_closes_the_connection() {
     assert!(closed > 0, "no outcome was unknown");
 }
 
+fn a_client_that_has_left_during_a_long_delay_pops_nothing() {
+    for (delay_ticks, is_served) in [(1, true), (DEADLINE_TICKS, false)] {
+        let mut world = World::new(3, 3, 1);
+        let (conn, other) = (world.open(0), world.open(1));
+        ask(&mut world, other, "RPUSH b job");
+        world.send(conn, &[args_from("BLPOP a b 0")]);
+        world.step(Event::Ended { conn });
+        for _ in 0..delay_ticks {
+            world.step(Event::Tick);
+        }
+        run_until(&mut world, |world| world.is_closed(conn));
+        let job = Reply::Array(vec![bulk("b"), bulk("job")]);
+        assert_eq!(world.replies(conn).contains(&job), is_served);
+        let left = ask(&mut world, other, "LLEN b");
+        assert_eq!(left, Reply::Integer((!is_served).into()));
+    }
+}
+
 in_each_setup! {
+    a_client_that_has_left_during_a_long_delay_pops_nothing,
     an_unknown_pop_over_slots_closes_the_connection,
     each_element_comes_to_one_of_those_who_wait,
     who_waits_holds_up_nobody_else_and_is_served_when_something_comes,
