@@ -87,7 +87,10 @@ impl ClientCommands<'_> {
         let (now_tick, mut end) = (self.cx.env.now_tick, None);
         let is_meant = match spec.run {
             Run::Node(Is::Listen(command)) => {
-                return Ok(Rows(self.listeners.counts_for(command, args)));
+                let is_counted = |conn| {
+                    (self.cx.clients.get(conn)).is_some_and(|one| one.profile.is_counted_at(mode))
+                };
+                return Ok(Rows(self.listeners.counts_for(command, args, is_counted)));
             }
             Run::Node(Is::Slow(command)) => {
                 let slow = &mut self.cx.clients.statistics.slow;

@@ -111,11 +111,24 @@ impl Nodes<'_> {
                     "sync_full": installed,
                 );
             }
-            "Replication" => {
-                info_lines!(text, "role": "master", "connected_slaves": 0, "master_repl_offset": 0);
-            }
+            "Replication" => self.put_replication(text),
             _ => {}
         }
+    }
+
+    /// Appends the replication figures of the shard with the fewest followers. Their addresses are left out,
+    /// or clients would send them reads of all keys.
+    fn put_replication(&self, text: &mut String) {
+        let mut primaries = self.all("Replication");
+        primaries.retain(|node| number(node, "repl_backlog_active") == 1);
+        let least = |name| primaries.iter().map(|node| number(node, name)).min();
+        info_lines!(text,
+            "role": "master",
+            "connected_slaves": least("connected_slaves").unwrap_or(0),
+            "repl_backlog_active": u8::from(!primaries.is_empty()),
+            "repl_backlog_size": least("repl_backlog_size").unwrap_or(0),
+            "master_repl_offset": 0,
+        );
     }
 
     /// Appends each database's keys, and those with a TTL, which each node counts in the shards it leads.
@@ -205,6 +218,14 @@ pub(crate) fn put_process(cx: &Context, section: &str, client: &Client, text: &m
             "loading": u8::from(env.is_loading),
             "async_loading": 0,
             "aof_enabled": 1,
+            // The log is never rewritten, and no write is answered before its sync.
+            "aof_rewrite_in_progress": 0,
+            "aof_rewrite_scheduled": 0,
+            "aof_pending_rewrite": 0,
+            "aof_last_rewrite_time_sec": -1,
+            "aof_current_rewrite_time_sec": -1,
+            "aof_last_bgrewrite_status": "ok",
+            "aof_delayed_fsync": 0,
         ),
         "Replication" => info_lines!(text,
             "master_failover_state": "no-failover",
@@ -215,6 +236,9 @@ pub(crate) fn put_process(cx: &Context, section: &str, client: &Client, text: &m
         "CPU" => info_lines!(text,
             "used_cpu_sys": seconds(process.cpu_system_us),
             "used_cpu_user": seconds(process.cpu_user_us),
+            // The process never forks.
+            "used_cpu_sys_children": seconds(0),
+            "used_cpu_user_children": seconds(0),
         ),
         "Cluster" => info_lines!(text, "cluster_enabled": u8::from(is_cluster)),
         "Modules" => {
@@ -303,6 +327,8 @@ pub(crate) fn put_stats(cx: &Context, pubsub: &PubSub, acl: &Acl, text: &mut Str
         "rejected_connections": cx.env.process.connections_refused,
         "tracking_total_keys": cx.clients.tracked.keys(),
         "latest_fork_usec": 0,
+        "migrate_cached_sockets": 0,
+        "slave_expires_tracked_keys": 0,
         "pubsub_channels": channels,
         "pubsub_patterns": patterns,
         "pubsubshard_channels": of_shards,

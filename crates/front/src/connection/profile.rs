@@ -59,6 +59,12 @@ impl Profile {
         self.listens != [0; 3]
     }
 
+    /// Returns true if PUBSUB and PUBLISH at `port` count this subscriber. Cluster clients take a node's two
+    /// ports for two servers, and add up their counts, so only one of the ports may count it.
+    pub(crate) fn is_counted_at(&self, port: PortMode) -> bool {
+        port == PortMode::Redis || (self.mode == PortMode::Replica) == (port == PortMode::Replica)
+    }
+
     /// Returns true for a RESP2 subscriber, which cannot tell replies from messages.
     pub(crate) fn only_listens(&self) -> bool {
         self.is_listening() && self.protocol == Version::Resp2.number()

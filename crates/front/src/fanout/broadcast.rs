@@ -116,7 +116,10 @@ impl Needs {
             Run::Node(NodeCommand::Info) => {
                 self.keys |= sections(args).any(|section| section == "Keyspace");
                 self.totals |= sections(args).any(|section| {
-                    matches!(section, "Memory" | "Persistence" | "Stats" | "Keyspace")
+                    matches!(
+                        section,
+                        "Memory" | "Persistence" | "Stats" | "Replication" | "Keyspace"
+                    )
                 });
                 return;
             }
@@ -163,6 +166,7 @@ impl Needs {
                     "memory",
                     "persistence",
                     "stats",
+                    "replication",
                     "keyspace",
                 ]
                 .iter()

@@ -337,11 +337,13 @@ impl Listeners {
         Kind::ALL.map(|kind| self.names[kind].len() as u64)
     }
 
-    /// Returns the names that a PUBSUB subcommand selects, each with its number of subscribers.
+    /// Returns the names that a PUBSUB subcommand selects, each with its number of subscribers among the
+    /// connections that `is_counted` accepts.
     pub(crate) fn counts_for(
         &self,
         command: ListenCommand,
         args: Args<'_>,
+        is_counted: impl Fn(ConnId) -> bool,
     ) -> BTreeMap<Vec<u8>, u64> {
         let kind = match command {
             ListenCommand::Numpat => Kind::Pattern,
@@ -356,9 +358,11 @@ impl Listeners {
             (_, Some(pattern)) => all.filter(|name| matches(pattern, name)).collect(),
             (_, None) => all.collect(),
         };
-        let counted = names
-            .into_iter()
-            .map(|name| (name.to_vec(), self.count(kind, name)));
+        let counted = names.into_iter().map(|name| {
+            let listeners = self.names[kind].get(name).into_iter().flatten();
+            let counts = listeners.filter_map(|(conn, count)| is_counted(*conn).then_some(count));
+            (name.to_vec(), counts.sum::<u64>())
+        });
         counted.filter(|(_, count)| *count > 0).collect()
     }
 }

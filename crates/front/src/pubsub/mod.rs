@@ -225,15 +225,17 @@ impl PubSub {
         }
     }
 
-    /// Returns the subscriber count with which a node answers a PUBLISH. A cluster client gets only this
-    /// node's count, as in Redis Cluster.
+    /// Returns the subscriber count with which a node answers a PUBLISH. A cluster client gets only the
+    /// count of its port, as in Redis Cluster.
     pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, args: Args<'_>) -> u64 {
         if call.mode == PortMode::Redis || cx.clients.is_link(call.request_id.conn) {
             return self.listeners.reached(args) + self.subscriber_counts.reached(args);
         }
         let mut reached = 0;
         self.listeners.each(&Message::of(args), |conn, _| {
-            reached += u64::from(!cx.clients.is_link(conn) && !is_of_sentinel(cx, conn));
+            let is_counted = (cx.clients.get(conn))
+                .is_some_and(|client| !client.is_link() && client.profile.is_counted_at(call.mode));
+            reached += u64::from(is_counted && !is_of_sentinel(cx, conn));
         });
         reached
     }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::clients::libraries::redis_cli;
 use crate::requests::routers::Router;
 use crate::support::nodes::cluster_of;
-use crate::support::process::{Running, TempDir};
+use crate::support::process::{Running, TempDir, wait_for};
 
 /// The first lines that it prints before it is ended.
 fn first_lines(port: u16, arguments: &[&str], count: usize) -> Vec<String> {
@@ -89,6 +89,28 @@ fn redis_cli_looks_at_a_router_and_at_nodes() {
         keys += own;
     }
     assert_eq!(keys, 205);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn redis_cli_finds_two_replicas_of_each_primary() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    let primaries = |port: u16| {
+        let said = redis_cli(port, &["--cluster", "info", &format!("127.0.0.1:{port}")]).ok()?;
+        let lines = said.lines().filter(|line| line.contains(" slots | "));
+        Some(Vec::from_iter(lines.map(str::to_owned)))
+    };
+    for port in [nodes[0].port, nodes[1].port + 50] {
+        let lines = wait_for("a shard at each node", || {
+            let is_even = |line: &String| line.contains("| 546");
+            primaries(port).filter(|lines| lines.len() == 3 && lines.iter().all(is_even))
+        });
+        assert!(
+            lines.iter().all(|line| line.contains("| 2 slaves")),
+            "{lines:?}"
+        );
+    }
 }
 
 /// How fast it is, and what it has and does; it has so many keys.

@@ -8,6 +8,7 @@ use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::shared::on_shared_cluster;
+use crate::transactions::{connect, say};
 
 /// A key of each of the three shards.
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -101,6 +102,69 @@ fn info_counts_for_the_whole_cluster() {
         let own = client.text(&["CLIENT", "INFO"]);
         assert!(own.contains(&format!(" laddr=127.0.0.1:{port} ")), "{own}");
     });
+}
+
+#[test]
+fn info_counts_the_replicas_that_answer() {
+    let dir = TempDir::new();
+    let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    let router = Router::start(&dir, &nodes, &[]);
+    let ports = [nodes[0].redis_port(), router.port];
+    let wait_for_replicas = |count: u64| {
+        let line = format!("connected_slaves:{count}\r\nrepl_backlog_active:1\r\n");
+        for mut client in ports.map(Session::new) {
+            wait_for(&line, || {
+                let text = client.text(&["INFO", "replication"]);
+                text.contains(&line).then_some(())
+            });
+        }
+    };
+    wait_for_replicas(2);
+    for mut client in [nodes[0].port, router.port].map(Session::new) {
+        for (field, value) in [
+            ("aof_last_bgrewrite_status", "ok"),
+            ("aof_last_rewrite_time_sec", "-1"),
+            ("aof_delayed_fsync", "0"),
+            ("used_cpu_sys_children", "0.000000"),
+            ("migrate_cached_sockets", "0"),
+        ] {
+            assert_eq!(client.info(field), value, "{field}");
+        }
+    }
+    nodes[2].kill();
+    wait_for_replicas(1);
+}
+
+#[test]
+fn a_subscriber_counts_at_one_of_the_two_cluster_ports() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    let (primary, replica) = (nodes[0].port, nodes[0].port + 50);
+    let _subscribers = [
+        (primary, "SUBSCRIBE news"),
+        (primary, "SUBSCRIBE news"),
+        (primary, "SSUBSCRIBE news"),
+        (replica, "SUBSCRIBE news"),
+        (replica, "SUBSCRIBE sport"),
+        (replica, "PSUBSCRIBE s*"),
+    ]
+    .map(|(port, line)| {
+        let mut subscriber = connect(port);
+        assert!(say(&mut subscriber, line).ends_with(" 1"), "{line}");
+        subscriber
+    });
+    let mut clients = [primary, replica, nodes[0].redis_port()].map(connect);
+    for (line, replies) in [
+        ("PUBSUB NUMSUB news", ["news 2", "news 1", "news 3"]),
+        ("PUBSUB SHARDNUMSUB news", ["news 1", "news 0", "news 1"]),
+        ("PUBSUB CHANNELS", ["news", "news sport", "news sport"]),
+        ("PUBSUB SHARDCHANNELS", ["news", "", "news"]),
+        ("PUBSUB NUMPAT", ["0", "1", "1"]),
+        ("PUBLISH news x", ["2", "1", "3"]),
+    ] {
+        let said = clients.each_mut().map(|client| say(client, line));
+        assert_eq!(said, replies, "{line}");
+    }
 }
 
 #[test]

@@ -7,6 +7,9 @@
 //! nothing else. In `CLUSTER NODES` a line has one role and one primary: there a node is one line as primary,
 //! and one more for each shard that it follows, under a name of that replica's own.
 //!
+//! Only one of those lines can be `myself`. `redis-cli --cluster` connects to the address of each line, and
+//! then believes the line that is `myself` there. So the replica port gives its lines that flag in turn.
+//!
 //! Replicas may be left out ([`Config::announces_replicas`]). Some clients remember only the nodes that the
 //! last map named; they then have no node to ask when the only primary dies.
 //!
@@ -66,9 +69,16 @@ struct Facts<'a> {
     failed: BTreeSet<NodeId>,
     /// The mode of the client's port, which decides the role in which the node answers.
     mode: PortMode,
+    /// At the replica port: which of the node's replicas answers, modulo their number.
+    turn: usize,
 }
 
 impl Store {
+    pub(super) fn failed_nodes(&self) -> BTreeSet<NodeId> {
+        let env = &self.env;
+        (self.shared.peers).failed(&env.config, env.now_tick, |node| env.grace_ticks_of(node))
+    }
+
     pub(super) fn answer_cluster(
         &mut self,
         mode: PortMode,
@@ -76,12 +86,14 @@ impl Store {
         args: Args<'_>,
         replies: &mut Replies<'_>,
     ) {
+        let failed = self.failed_nodes();
         let (groups, env, peers) = (&mut self.groups, &self.env, &mut self.shared.peers);
         let facts = Facts {
             config: &env.config,
             shards: &shard_facts(groups, env, peers),
-            failed: peers.failed(&env.config, env.now_tick, |node| env.grace_ticks_of(node)),
+            failed,
             mode,
+            turn: self.maps.take_turn(command, mode),
         };
         match command {
             Is::ClusterSlots | Is::ClusterNodes => self.maps.reply(&facts, command, replies),
@@ -238,11 +250,14 @@ impl<'a> Facts<'a> {
         nodes.filter_map(|node| self.primary(*node)).chain(replicas)
     }
 
-    /// Returns the endpoint flagged `myself`: this node, or on the replica port its first replica.
+    /// Returns the endpoint flagged `myself`: this node, or on the replica port one of its replicas.
     fn myself(&self) -> Endpoint<'a> {
-        let own = self.all().filter(|one| one.node == self.config.node);
-        let count = if self.mode == PortMode::Replica { 2 } else { 1 };
-        own.take(count).last().expect("a node is a member")
+        let mut own = Vec::from_iter(self.all().filter(|one| one.node == self.config.node));
+        let at = match (self.mode, own.len()) {
+            (PortMode::Replica, count @ 2..) => 1 + self.turn % (count - 1),
+            _ => 0,
+        };
+        own.swap_remove(at)
     }
 
     fn epoch(&self) -> u64 {
@@ -394,10 +409,21 @@ impl<'a> Facts<'a> {
 pub(crate) struct EncodedMaps {
     made_of: Vec<ShardFacts>,
     failed: BTreeSet<NodeId>,
-    replies: BTreeMap<(Is, PortMode, u8), Vec<u8>>,
+    /// The replies by command, protocol version, and name of the endpoint that answers.
+    replies: BTreeMap<(Is, u8, String), Vec<u8>>,
+    turns: usize,
 }
 
 impl EncodedMaps {
+    /// Returns [`Facts::turn`] for a command. It advances with each `CLUSTER NODES` at the replica port.
+    fn take_turn(&mut self, command: Is, mode: PortMode) -> usize {
+        if (command, mode) != (Is::ClusterNodes, PortMode::Replica) {
+            return 0;
+        }
+        self.turns += 1;
+        self.turns - 1
+    }
+
     fn reply(&mut self, facts: &Facts<'_>, command: Is, replies: &mut Replies<'_>) {
         // Zero the applied index, which neither reply shows, so that it does not invalidate the cache.
         let mut made_of = facts.shards.to_vec();
@@ -408,7 +434,7 @@ impl EncodedMaps {
             self.made_of = made_of;
         }
         let version = replies.version();
-        let key = (command, facts.mode, version.number());
+        let key = (command, version.number(), facts.myself().name);
         replies.encoded(self.replies.entry(key).or_insert_with(|| {
             let mut out = OutBuf::new();
             let mut replies = Replies::client(&mut out, version);

@@ -51,7 +51,6 @@ impl Store {
                 "rdb_last_save_time": snapshot.at.get() / 1000,
                 "rdb_last_bgsave_status": if snapshot.has_failed { "err" } else { "ok" },
                 "aof_last_write_status": if self.is_disk_full() { "err" } else { "ok" },
-                "aof_delayed_fsync": 0,
                 "rdb_saves": counters.snapshots_stored,
                 "aof_current_size": self.shared.log.bytes(),
                 "aof_buffer_length": self.shared.log.pending_bytes(),
@@ -65,7 +64,7 @@ impl Store {
                 "keyspace_hits": lookups().map(|(hits, _)| hits).sum::<u64>(),
                 "keyspace_misses": lookups().map(|(_, misses)| misses).sum::<u64>(),
             ),
-            "Replication" => replication(&self.groups, mode, config, text),
+            "Replication" => replication(self, mode, text),
             "Keyspace" => keyspace(&self.groups, text),
             "Raft" => {
                 info_lines!(text, "node_id": config.node, "groups": self.groups.shards().count());
@@ -90,22 +89,28 @@ fn followed<'a>(
     Some((primary, group.summary()?.applied().get()))
 }
 
-/// Returns the applied index and the followers of the first shard that this node leads.
-fn led<'a>(
-    groups: &Replicas,
-    config: &'a Config,
-) -> Option<(u64, Vec<(&'a Member, FollowerStatus)>)> {
-    let group = groups
-        .shards()
-        .find(|group| group.leading())?
-        .status(config.tick_ms);
-    let with_member =
-        |follower: FollowerStatus| Some((config.members.get(&NodeId(follower.node))?, follower));
-    let followers = group.followers.into_iter().filter_map(with_member);
-    Some((group.applied, followers.collect()))
+/// Returns the applied index and the live followers of the shard led here that has the fewest of them.
+fn led(store: &Store) -> Option<(u64, Vec<(&Member, FollowerStatus)>)> {
+    let (config, failed) = (&store.env.config, store.failed_nodes());
+    let with_member = |follower: FollowerStatus| {
+        let node = NodeId(follower.node);
+        let member = config
+            .members
+            .get(&node)
+            .filter(|_| !failed.contains(&node));
+        Some((member?, follower))
+    };
+    let led = store.groups.shards().filter(|group| group.leading());
+    let led = led.map(|group| {
+        let status = group.status(config.tick_ms);
+        let followers = status.followers.into_iter().filter_map(with_member);
+        (status.applied, Vec::from_iter(followers))
+    });
+    led.min_by_key(|(_, followers)| followers.len())
 }
 
-fn replication(groups: &Replicas, mode: PortMode, config: &Config, text: &mut String) {
+fn replication(store: &Store, mode: PortMode, text: &mut String) {
+    let (groups, config) = (&store.groups, &store.env.config);
     if let Some((primary, applied)) = followed(groups, mode, config) {
         return info_lines!(text,
             "role": "slave",
@@ -121,7 +126,7 @@ fn replication(groups: &Replicas, mode: PortMode, config: &Config, text: &mut St
             "master_repl_offset": applied,
         );
     }
-    let (_, followers) = led(groups, config).unwrap_or_default();
+    let (_, followers) = led(store).unwrap_or_default();
     let applied = (groups.shards()).map(|group| group.status(config.tick_ms).applied);
     info_lines!(text,
         "role": "master",
@@ -138,9 +143,9 @@ fn replication(groups: &Replicas, mode: PortMode, config: &Config, text: &mut St
     }
 }
 
-/// Answers `ROLE`: `master` with the followers of the first shard led here, or `slave` on the replica port.
-pub(super) fn role(groups: &Replicas, mode: PortMode, config: &Config, replies: &mut Replies<'_>) {
-    if let Some((primary, applied)) = followed(groups, mode, config) {
+/// Answers `ROLE`: `master` with the followers of a shard led here, or `slave` on the replica port.
+pub(super) fn role(store: &Store, mode: PortMode, replies: &mut Replies<'_>) {
+    if let Some((primary, applied)) = followed(&store.groups, mode, &store.env.config) {
         replies.array(5);
         replies.bulk(b"slave");
         replies.bulk(primary.host.as_bytes());
@@ -148,7 +153,7 @@ pub(super) fn role(groups: &Replicas, mode: PortMode, config: &Config, replies: 
         replies.bulk(b"connected");
         return replies.integer(applied as i64);
     }
-    let (applied, followers) = led(groups, config).unwrap_or_default();
+    let (applied, followers) = led(store).unwrap_or_default();
     replies.array(3);
     replies.bulk(b"master");
     replies.integer(applied as i64);

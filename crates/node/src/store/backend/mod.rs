@@ -189,7 +189,7 @@ impl Groups for Store {
         replies: &mut Replies<'_>,
     ) {
         match command {
-            NodeCommand::Role => info::role(&self.groups, mode, &self.env.config, replies),
+            NodeCommand::Role => info::role(self, mode, replies),
             NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
             // Reading a named snapshot needs no ReadIndex: a committed entry made it, and it never changes.
             NodeCommand::ViewRead => match self.groups.holder_of(args.get(2)) {
