@@ -180,7 +180,12 @@ impl Users {
     /// Returns true if this is the password of a user with `~* +@all`.
     #[must_use]
     pub fn may_administer(&self, name: &[u8], password: &[u8]) -> bool {
+        self.admits(name, password) && self.is_admin(name)
+    }
+
+    #[must_use]
+    pub fn is_admin(&self, name: &[u8]) -> bool {
         self.get(name)
-            .is_some_and(|user| user.admits(password) && user.permissions.is_admin())
+            .is_some_and(|user| user.permissions.is_admin())
     }
 }

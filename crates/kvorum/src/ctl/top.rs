@@ -14,7 +14,8 @@ pub(super) struct Options {
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=COUNT_MAX as i64))]
     count: u8,
-    /// Show only keys that begin with this text, and group them by their next segment
+    /// Show only keys that begin with this text, and group them by their next segment. A * stands for one
+    /// segment, as in 'user:*:'
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
     #[command(flatten)]
@@ -53,7 +54,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
             amount(row.bytes),
             100.0 * row.bytes as f64 / top.bytes.max(1) as f64,
         );
-        let name = if row.prefix == prefix {
+        let name = if row.prefix == prefix && !prefix.contains('*') {
             "(other keys)"
         } else {
             &row.prefix

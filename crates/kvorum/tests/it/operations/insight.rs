@@ -127,6 +127,8 @@ fn top_finds_a_hot_key_and_a_large_one_among_a_million() {
         text.contains("user:{77}:777") && text.contains(" 1000   0  user:{77}:\n"),
         "{text}"
     );
+    let text = succeeds(&[&top[..4], &["--prefix=user:*:777"]].concat());
+    assert!(text.contains(" 750   0  user:*:777\n"), "{text}");
     let top: Top = serde_json::from_str(&succeeds(&top)).expect("JSON");
     assert_eq!((top.keys, top.examined), (1_000_000, 1_000_000), "{top:?}");
     assert_eq!(top.hottest[0].key, "user:{5}:555");
@@ -135,12 +137,8 @@ fn top_finds_a_hot_key_and_a_large_one_among_a_million() {
         top.largest[0].bytes.to_string(),
         say(client, "MEMORY USAGE user:{77}:777")
     );
-    let prefixes = Vec::from_iter(
-        top.prefixes
-            .iter()
-            .map(|row| (&*row.prefix, (row.keys + 25_000) / 50_000)),
-    );
-    assert_eq!(prefixes, [("user:", 15), ("cart:", 5)]);
+    let prefixes = Vec::from_iter(top.prefixes.iter().map(|row| (&*row.prefix, row.keys)));
+    assert_eq!(prefixes, [("user:", 750_000), ("cart:", 250_000)]);
 }
 
 #[test]

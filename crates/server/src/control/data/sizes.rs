@@ -1,18 +1,18 @@
 //! The largest keys and the bytes by prefix, in some shards of this node.
 //!
 //! The event loop only hands out a view of each shard, and another thread walks it. Two limits bound the
-//! walk. It reads the sizes of at most [`EXAMINED_MAX`] keys, by skipping random buckets. And it groups about
-//! [`SAMPLED_MAX`] of those keys by prefix, each sampled with a probability proportional to its size. A
-//! sampled key is weighted by the number of keys that it stands for; a large key counts only for itself.
+//! walk. It reads the sizes of at most [`EXAMINED_MAX`] keys, by skipping random buckets. And it keeps the
+//! sums of at most [`TRACKED_MAX`] prefixes, by forgetting the smaller half. Sampling the keys instead would
+//! let a few chance hits stand for many keys that do not exist.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use kvorum_base::name::parts_of;
+use kvorum_base::name::{DATABASES, parts_of};
 use kvorum_base::{GroupId, Prng};
 use kvorum_kv::Keyspace;
 use kvorum_secret::{random_id, to_hex};
@@ -28,15 +28,16 @@ use crate::credentials::{self, CHALLENGE};
 
 pub(super) const PATH: &str = "/api/v1/top/sizes";
 
-/// The maximum number of keys whose sizes a node reads, over all its shards. `SAMPLED_MAX` is also per node.
+/// The maximum number of keys whose sizes a node reads, over all its shards.
 const EXAMINED_MAX: u64 = 5_000_000;
-const SAMPLED_MAX: u64 = 50_000;
-/// This many matching keys are counted before sampling begins, so a narrow filter gets exact figures.
-const EXACT_KEYS: u64 = 5000;
+/// The maximum number of prefixes that a node counts at a time.
+const TRACKED_MAX: usize = 100_000;
 /// The maximum number of prefixes that a node reports; it keeps the largest.
 const PREFIXES_MAX: usize = 1000;
 /// The maximum number of bytes of a key that are searched for the separator (such as `:`) that ends a prefix.
 const SEGMENT_BYTES_MAX: usize = 64;
+/// The bytes that end a segment of a key.
+const SEPARATORS: &[u8] = b":/";
 
 #[derive(Deserialize)]
 pub(super) struct Wanted {
@@ -56,8 +57,13 @@ pub(super) struct Filter {
 
 impl Filter {
     pub(super) fn admits(&self, name: &[u8]) -> bool {
-        parts_of(name).1.starts_with(self.prefix.as_bytes())
-            && self.permissions.allow(&[b"MEMORY", b"USAGE", name])
+        self.rest_of(name).is_some()
+    }
+
+    /// Returns what follows the prefix in a key; `None` if the filter does not admit the key.
+    fn rest_of<'a>(&self, name: &'a [u8]) -> Option<&'a [u8]> {
+        let rest = strip(self.prefix.as_bytes(), parts_of(name).1);
+        rest.filter(|_| self.permissions.allow(&[b"MEMORY", b"USAGE", name]))
     }
 }
 
@@ -107,16 +113,15 @@ pub(super) async fn measure(
 /// Snapshots the keyspaces, and returns a closure that measures their keys on another thread.
 fn walk(keyspaces: &[&Keyspace], filter: Filter) -> impl FnOnce() -> Top + use<> {
     let keys: u64 = keyspaces.iter().map(|one| one.table().stored_len()).sum();
-    let bytes: u64 = keyspaces.iter().map(|one| one.table().stored_bytes()).sum();
     let views: Vec<_> = keyspaces
         .iter()
         .map(|one| (one.table().walk(), one.served().clone(), one.expiry_clock()))
         .collect();
     move || {
-        let mut tally = Tally::new(keys, bytes, filter, random_id());
+        let (mut tally, mut rng) = (Tally::new(keys, filter), Prng::new(random_id()));
         for (mut walk, served, clock) in views {
             while let Some(bucket) = walk.next_bucket() {
-                if keys > EXAMINED_MAX && !tally.rng.chance(EXAMINED_MAX, keys) {
+                if keys > EXAMINED_MAX && !rng.chance(EXAMINED_MAX, keys) {
                     continue;
                 }
                 for key in (0..bucket.keys_len()).map(|at| bucket.key(at)) {
@@ -136,65 +141,60 @@ fn walk(keyspaces: &[&Keyspace], filter: Filter) -> impl FnOnce() -> Top + use<>
 
 struct Tally {
     filter: Filter,
-    rng: Prng,
     /// The factor that scales the examined keys up to all keys, if there are too many to examine each.
     scale: f64,
-    /// A key of at least this size is always counted, not sampled at random.
-    certain_bytes: u64,
-    sampled: u64,
+    bytes: u64,
     /// The largest keys so far, each as size, name and type.
     largest: BTreeSet<(u64, Vec<u8>, &'static str)>,
-    /// The estimated number of keys and bytes under each (database, key prefix).
-    prefixes: BTreeMap<(u8, Vec<u8>), (f64, f64)>,
+    /// For each database, the number of keys and bytes by the segment that follows the filter's prefix.
+    segments: [HashMap<Vec<u8>, (u64, u64)>; DATABASES as usize],
 }
 
 impl Tally {
-    fn new(keys: u64, bytes: u64, filter: Filter, seed: u64) -> Self {
-        let scale = (keys as f64 / EXAMINED_MAX as f64).max(1.0);
-        let certain_bytes = if keys > SAMPLED_MAX {
-            (bytes as f64 / scale) as u64 / SAMPLED_MAX
-        } else {
-            0
-        };
+    fn new(keys: u64, mut filter: Filter) -> Self {
+        // Checking a key takes longer than counting it.
+        let Permissions { users, user } = &mut filter.permissions;
+        user.take_if(|user| users.is_admin(user));
         Self {
             filter,
-            rng: Prng::new(seed),
-            scale,
-            certain_bytes,
-            sampled: 0,
+            scale: (keys as f64 / EXAMINED_MAX as f64).max(1.0),
+            bytes: 0,
             largest: BTreeSet::new(),
-            prefixes: BTreeMap::new(),
+            segments: Default::default(),
         }
     }
 
     fn note(&mut self, name: &[u8], bytes: u64, kind: &'static str) {
+        let Some(rest) = self.filter.rest_of(name) else {
+            return;
+        };
+        self.bytes += bytes;
         let is_large = self.largest.len() < COUNT_MAX
             || self.largest.first().is_some_and(|least| bytes > least.0);
-        let certain_bytes = if self.sampled < EXACT_KEYS {
-            0
-        } else {
-            self.certain_bytes
-        };
-        let is_sampled = bytes >= certain_bytes || self.rng.chance(bytes, certain_bytes);
-        if !(is_large || is_sampled) || !self.filter.admits(name) {
-            return;
-        }
         if is_large {
             self.largest.insert((bytes, name.to_vec(), kind));
             if self.largest.len() > COUNT_MAX {
                 self.largest.pop_first();
             }
         }
-        if is_sampled {
-            self.sampled += 1;
-            let (database, key) = parts_of(name);
-            let prefix = prefix_of(key, self.filter.prefix.len());
-            let keys = self.scale * (certain_bytes as f64 / bytes as f64).max(1.0);
-            let sums = self
-                .prefixes
-                .entry((database, prefix.to_vec()))
-                .or_default();
-            *sums = (sums.0 + keys, sums.1 + keys * bytes as f64);
+        let segment = segment_of(rest, self.filter.prefix.contains('*'));
+        let segments = &mut self.segments[usize::from(parts_of(name).0)];
+        if let Some(sums) = segments.get_mut(segment) {
+            *sums = (sums.0 + 1, sums.1 + bytes);
+            return;
+        }
+        segments.insert(segment.to_vec(), (1, bytes));
+        if self.segments.iter().map(HashMap::len).sum::<usize>() > TRACKED_MAX {
+            self.forget_smaller_half();
+        }
+    }
+
+    fn forget_smaller_half(&mut self) {
+        let all = self.segments.iter().flat_map(HashMap::values);
+        let mut sizes = Vec::from_iter(all.map(|(_, bytes)| *bytes));
+        let median = *sizes.select_nth_unstable(TRACKED_MAX / 2).1;
+        for segments in &mut self.segments {
+            segments.retain(|_, (_, bytes)| *bytes > median);
         }
     }
 
@@ -211,73 +211,120 @@ impl Tally {
                 bytes,
             }
         });
-        let prefixes = self
-            .prefixes
-            .into_iter()
-            .map(|((database, prefix), (keys, bytes))| Prefix {
-                database,
-                prefix: shown(&prefix),
-                keys: keys.round() as u64,
-                bytes: bytes.round() as u64,
-            });
+        let scaled = |sum: u64| (sum as f64 * self.scale).round() as u64;
         let mut top = Top {
             largest: largest.collect(),
-            prefixes: prefixes.collect(),
+            bytes: scaled(self.bytes),
             ..Top::default()
         };
-        top.bytes = top.prefixes.iter().map(|prefix| prefix.bytes).sum();
+        for (database, segments) in (0..DATABASES).zip(self.segments) {
+            for (segment, (keys, bytes)) in segments {
+                top.prefixes.push(Prefix {
+                    database,
+                    prefix: shown(&[self.filter.prefix.as_bytes(), &segment].concat()),
+                    keys: scaled(keys),
+                    bytes: scaled(bytes),
+                });
+            }
+        }
         top.keep(PREFIXES_MAX);
         top
     }
 }
 
-/// Returns the prefix of `key` that ends with the first `:` or `/` after the first `known` bytes. If there is
-/// no such separator, one of `-_.|` is used.
-fn prefix_of(key: &[u8], known: usize) -> &[u8] {
-    let end = |separators: &[u8]| {
-        (known + 1..key.len())
-            .take(SEGMENT_BYTES_MAX)
-            .find(|at| separators.contains(&key[*at]))
-    };
-    &key[..end(b":/")
-        .or_else(|| end(b"-_.|"))
-        .map_or(known, |at| at + 1)]
+/// Returns `key` without `prefix`, in which a `*` stands for the rest of a segment, such as an id.
+fn strip<'a>(prefix: &[u8], key: &'a [u8]) -> Option<&'a [u8]> {
+    let mut pieces = prefix.split(|byte| *byte == b'*');
+    let first = key.strip_prefix(pieces.next()?)?;
+    pieces.try_fold(first, |rest, piece| {
+        let ends = |byte: &u8| SEPARATORS.contains(byte) || piece.first() == Some(byte);
+        rest[rest.iter().position(ends).unwrap_or(rest.len())..].strip_prefix(piece)
+    })
+}
+
+/// Returns `rest` up to its first `:` or `/`. Without one, `rest` is the last segment of a key. That is taken
+/// for a name if it `follows_id`, and otherwise for an id, of which only a start such as `task-` counts.
+fn segment_of(rest: &[u8], follows_id: bool) -> &[u8] {
+    let rest = &rest[..rest.len().min(SEGMENT_BYTES_MAX + 1)];
+    let end = |separators: &[u8]| (1..rest.len()).find(|at| separators.contains(&rest[*at]));
+    match end(SEPARATORS) {
+        Some(at) => &rest[..=at],
+        None if follows_id => rest,
+        None => &rest[..end(b"-_.|").map_or(0, |at| at + 1)],
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn tally(keys: u64, prefix: &str) -> Tally {
+        let permissions = Permissions {
+            users: Arc::default(),
+            user: None,
+        };
+        let prefix = prefix.to_owned();
+        Tally::new(
+            keys,
+            Filter {
+                prefix,
+                permissions,
+            },
+        )
+    }
+
     #[test]
     fn a_prefix_is_the_next_segment() {
-        for (key, known, prefix) in [
-            ("my-app:user:1", 0, "my-app:"),
-            ("my-app:user:1", 7, "my-app:user:"),
-            ("user:1", 5, "user:"),
-            (":1:views", 0, ":1:"),
-            ("celery-task-meta-7", 0, "celery-"),
-            ("plain", 0, ""),
-            ("", 0, ""),
+        for (key, given, prefix) in [
+            ("my-app:user:1", "", Some("my-app:")),
+            ("my-app:user:1", "my-app:", Some("my-app:user:")),
+            ("user:1", "user:", Some("user:")),
+            (":1:views", "", Some(":1:")),
+            ("celery-task-meta-7", "", Some("celery-")),
+            ("plain", "", Some("")),
+            ("", "", Some("")),
+            ("user:7:last_seen", "user:*:", Some("user:*:last_seen")),
+            ("user:7:profile", "user:*:profile", Some("user:*:profile")),
+            ("user:7:cart:3", "user:*", Some("user:*:cart:")),
+            ("job-7-log", "job-*-", Some("job-*-log")),
+            ("user:7:old:profile", "user:*:profile", None),
+            ("user:7", "user:*:", None),
         ] {
-            assert_eq!(prefix_of(key.as_bytes(), known), prefix.as_bytes());
+            let mut tally = tally(1, given);
+            tally.note(key.as_bytes(), 1, "string");
+            let top = tally.finish();
+            assert_eq!(
+                top.prefixes.first().map(|row| &*row.prefix),
+                prefix,
+                "{key}"
+            );
         }
     }
 
     #[test]
-    fn samples_stand_for_the_keys_that_were_passed_over() {
-        let filter = Filter {
-            prefix: String::new(),
-            permissions: Permissions {
-                users: Arc::default(),
-                user: None,
-            },
-        };
-        let mut tally = Tally::new(2 * EXAMINED_MAX, 200 * EXAMINED_MAX, filter, 1);
-        for number in 0..200_000 {
+    fn no_prefix_gets_more_keys_than_it_has() {
+        let mut tally = tally(1_000_000, "");
+        for number in 0..150_000 {
+            for key in [
+                format!("{number}:a"),
+                format!("{number}:b"),
+                format!("all:{number}"),
+            ] {
+                tally.note(key.as_bytes(), 100, "string");
+            }
+        }
+        let top = tally.finish();
+        let keys = Vec::from_iter(top.prefixes.iter().map(|row| row.keys));
+        assert_eq!((&keys[..3], top.bytes), (&[150_000, 2, 2][..], 45_000_000));
+    }
+
+    #[test]
+    fn examined_keys_stand_for_those_that_were_passed_over() {
+        let mut tally = tally(2 * EXAMINED_MAX, "");
+        for number in 0..1000 {
             tally.note(format!("a:{number}").as_bytes(), 100, "string");
         }
         let Prefix { keys, bytes, .. } = tally.finish().prefixes[0];
-        assert!((360_000..440_000).contains(&keys), "{keys}");
-        assert_eq!(bytes, 100 * keys);
+        assert_eq!((keys, bytes), (2000, 200_000));
     }
 }
