@@ -42,6 +42,8 @@ pub(crate) struct Env {
     pub(crate) tuning: Tuning,
     /// How stale a read from a local replica may be, for each database.
     pub(crate) staleness: Staleness,
+    /// The patterns of the setting `audit-keys`.
+    pub(crate) audited_keys: Vec<Vec<u8>>,
     /// True while the cluster is closed to clients, as while a backup is restored. They then get `LOADING`.
     pub(crate) is_loading: bool,
     /// True while an import follows a Redis. Clients' writes then get `READONLY`.

@@ -3,6 +3,8 @@
 
 use kvorum_base::{ConnId, UnixMillis};
 
+use crate::audit::AuditLine;
+
 /// The kind of Redis server that a port presents to its clients.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum PortMode {
@@ -113,6 +115,8 @@ pub enum Effect {
     WriteUsers(ConnId, Vec<u8>),
     /// Write this line to the operator's log.
     Note(String),
+    /// Write this line to the audit log.
+    Audit(Box<AuditLine>),
     /// Everything is answered: end the process.
     Stop,
 }

@@ -20,7 +20,9 @@
 //! | `statistics`, `pause`, `starvation`, `pacer`, `config` | counts and start-up settings |
 //! | `staleness` | the setting `local-reads` |
 //! | `policy` | the settings of eviction, and lists by database |
-//! | `event`, `receipt`, `limits`, `bugs`, `proof`, `merge`, `info` | basic types and helpers |
+//! | `event` | events and effects |
+//! | `audit` | the lines of the audit log |
+//! | `receipt`, `limits`, `bugs`, `proof`, `merge`, `info` | basic types and helpers |
 //!
 //! A client of a one-Redis port, which presents the whole cluster as a single Redis, gets these guarantees:
 //!
@@ -35,6 +37,7 @@
 
 mod acl;
 mod admin;
+mod audit;
 mod backend;
 mod blocking;
 pub mod bugs;
@@ -79,6 +82,7 @@ mod users;
 mod validation;
 
 pub use acl::first::FirstUsers;
+pub use audit::{AuditLine, AuditOutcome};
 pub use backend::error_texts::outcome_of;
 pub use backend::local::{Admission, Groups, LocalRead, PendingRequests, Request};
 pub use backend::remote::wire::put_slots;

@@ -728,3 +728,15 @@ pub(crate) const DELETE_KEYS_MAX: usize = 256;
 
 /// The most bytes of keys in one DEL of FT.DROPINDEX DD, unless a single key is longer.
 pub(crate) const DELETE_BYTES_MAX: usize = 64 << 10;
+
+/// The most names in a line of the audit log, which only counts the others. One request can have a million.
+pub(crate) const AUDITED_NAMES_MAX: usize = 32;
+
+/// The most bytes that the audit log shows of a name, so that no client can fill a disk with one request.
+pub(crate) const AUDITED_NAME_BYTES_MAX: usize = 256;
+
+/// The most bytes of the setting `audit-keys`, whose patterns every write is matched against.
+pub(crate) const AUDITED_PATTERNS_BYTES_MAX: usize = 4096;
+
+/// The most steps for matching a key against an operator's pattern. Beyond that, the key counts as matching.
+pub(crate) const KEY_PATTERN_STEPS_MAX: u64 = 1 << 20;

@@ -32,8 +32,18 @@ pub(crate) struct Scripts {
     uses: u64,
     /// How often the cache was emptied.
     pub(crate) flushes: u64,
+    /// True if any script since then has [named a flush](flush_in). Otherwise no call needs that check.
+    pub(crate) has_flushing: bool,
     /// On a front thread: the scripts that the event loop has yet to get.
     news: Option<Vec<Arc<[u8]>>>,
+}
+
+/// Returns FLUSHALL or FLUSHDB if a script's text has that word.
+pub(crate) fn flush_in(text: &[u8]) -> Option<&[u8]> {
+    let mut words = text.split(|byte| !byte.is_ascii_alphabetic());
+    words.find(|word| {
+        word.eq_ignore_ascii_case(b"flushall") || word.eq_ignore_ascii_case(b"flushdb")
+    })
 }
 
 impl Scripts {
@@ -44,6 +54,7 @@ impl Scripts {
             return hash;
         }
         self.bytes += text.len();
+        self.has_flushing |= flush_in(text).is_some();
         while self.bytes > BYTES_MAX
             && let Some((_, oldest)) = self.by_use.pop_first()
         {

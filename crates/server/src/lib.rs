@@ -14,7 +14,7 @@
 //! - [`secrets`], [`credentials`]: how a process authenticates itself and others;
 //! - [`control`]: cluster creation, operators' orders and status pages, on a thread of its own;
 //! - `web`, `signals`: the HTTP server and signal handling, for that thread and the router's;
-//! - [`metrics`], [`logs`], `usage`, `cpu`: what a process reports about itself.
+//! - [`metrics`], [`logs`], `audit`, `usage`, `cpu`: what a process reports about itself.
 //!
 //! Three rules hold everywhere here. A failed sync of the log ends the process without another message to any
 //! client or peer. Nothing waits without a bound: queues drop or refuse. And a message to the operator says
@@ -22,6 +22,7 @@
 
 pub mod addresses;
 mod allocator;
+mod audit;
 mod cgroups;
 pub mod config;
 pub mod control;

@@ -35,6 +35,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
+use crate::audit;
 use crate::control::lock;
 use crate::credentials::{challenge_no_browser, name_wrong_login, require_login};
 use crate::logs::Logs;
@@ -77,6 +78,7 @@ pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
     };
     pages
         .layer(from_fn(name_wrong_login))
+        .layer(from_fn(audit::watch))
         .layer(from_fn(challenge_no_browser))
 }
 

@@ -181,10 +181,13 @@ impl Acl {
         let hash = hash_of(password);
         let Some(user) = self.users.get(name).filter(|user| user.admits_hash(&hash)) else {
             self.note_denial(cx, conn, "auth", command, name);
+            cx.clients
+                .note_refused_login(conn, self.users.audited_name(name));
             return Err(WRONG_PASSWORD);
         };
         let client = &mut cx.clients[conn];
         if client.is_barred_from(user) {
+            cx.clients.note_refused_login(conn, name);
             return Err(PROTECTED);
         }
         client.act_as(user);

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::ConnId;
-use kvorum_base::name::by_sign;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
 use kvorum_kv::search::DATABASE;
 use kvorum_kv::spec::AllKeys;
@@ -16,6 +15,7 @@ use super::config::change_of_settings;
 use super::installs::{Installs, Then};
 use crate::acl::Acl;
 use crate::catalog::Change;
+use crate::connection::writes::flushed_database;
 use crate::context::{Context, spec_of};
 use crate::dispatch::table::SubRequest;
 use crate::event::{Effect, PortMode};
@@ -271,11 +271,8 @@ pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
 
 /// Returns true if a request flushes the database that has the search indexes. As in Redis, that drops them.
 pub(crate) fn flushes_indexes(cx: &Context, call: &Call<'_>) -> bool {
-    let database = || by_sign(call.args.get(call.args.len() - 1)).unwrap_or(0);
-    let is_flush = match call.spec.all_keys {
-        Some(AllKeys::FlushDatabase) => database() == DATABASE,
-        other => other == Some(AllKeys::FlushAll),
-    };
+    let is_flush = call.spec.all_keys == Some(AllKeys::FlushAll)
+        || flushed_database(call.spec, call.args) == Some(DATABASE);
     is_flush
         && call.mode != PortMode::Replica
         && !cx.env.is_loading

@@ -25,14 +25,12 @@ use crate::request::Call;
 use crate::settings::notifications::Notifications;
 use crate::settings::output_limits::OutputLimits;
 use crate::settings::{
-    BULK_LEN, DATABASE_POLICIES, LOCAL_READS, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS,
-    PIPELINE_ORDERS, POLICY, SETTINGS, Setting, Tuning, UNSET, row_in, row_of_staleness,
+    AUDITED_KEYS, BULK_LEN, DATABASE_POLICIES, LOCAL_READS, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS,
+    PASSWORD, PIPELINE_ORDERS, POLICY, SETTINGS, Setting, Tuning, UNSET, row_in, row_of_patterns,
+    row_of_staleness,
 };
 use crate::statistics::slow;
 use crate::users::DEFAULT;
-
-/// The setting that holds the password of the user `default`.
-const PASSWORD: &str = "requirepass";
 
 /// Settings with one possible value. CONFIG SET accepts that value, since applications set it at start-up.
 const FIXED: [(&str, &str); 4] = [
@@ -81,6 +79,10 @@ fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
             limits.script_bytes.to_string(),
         ),
         ("acllog-max-len", DENIALS_MAX.to_string()),
+        (
+            AUDITED_KEYS,
+            String::from_utf8_lossy(&cx.env.audited_keys.join(&b' ')).into_owned(),
+        ),
         ("background-bandwidth-min", UNSET.to_owned()),
         ("cluster-enabled", "no".to_owned()),
         ("databases", DATABASES.to_string()),
@@ -153,6 +155,8 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
             put(limits.to_string().into());
         } else if name == LOCAL_READS {
             put(row_of_staleness(value).map_err(|why| failed(&why))?);
+        } else if name == AUDITED_KEYS {
+            put(row_of_patterns(value).map_err(|why| failed(&why))?);
         } else if let Some((_, only)) = fixed {
             if !value.eq_ignore_ascii_case(only.as_bytes()) {
                 return Err(failed(&format!("in kvorum it is always '{only}'")));
@@ -200,6 +204,11 @@ pub(crate) fn follow_settings(cx: &mut Context, pubsub: &mut PubSub) {
         let text = format!("{LOCAL_READS} is now '{}'", cx.env.staleness);
         cx.env.effects.push(Effect::Note(text));
     }
+    let patterns = row_in(&cx.env.catalog, AUDITED_KEYS).unwrap_or_default();
+    let patterns = patterns
+        .split(u8::is_ascii_whitespace)
+        .filter(|one| !one.is_empty());
+    cx.env.audited_keys = patterns.map(<[u8]>::to_vec).collect();
     let letters = tuning.get(Setting::Notifications).unwrap_or(0);
     pubsub.set_notifications(Notifications(letters as u16));
     let slow = &mut cx.clients.statistics.slow;

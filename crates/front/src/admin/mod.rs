@@ -3,6 +3,7 @@
 //! - [`changes`]: changes of the catalog; [`config`]: CONFIG, and the settings in force;
 //! - [`info`]: INFO; [`clients`]: commands about other clients.
 
+pub(crate) mod audited;
 pub(crate) mod changes;
 pub(crate) mod clients;
 pub(crate) mod config;

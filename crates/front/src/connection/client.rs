@@ -17,6 +17,7 @@ use super::held::Held;
 use super::place::{Place, Settling};
 use super::profile::Profile;
 use super::tracking::Tracker;
+use crate::audit::AuditLine;
 use crate::backend::local::PendingRequests;
 use crate::event::PortMode;
 use crate::limits::{
@@ -78,6 +79,8 @@ pub(crate) struct Client {
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     /// The database of the last SELECT in the client's open transaction.
     pub(super) queued_database: Option<u8>,
+    /// The audit log's lines for the commands of that transaction.
+    pub(crate) queued_lines: Vec<AuditLine>,
     /// The database that becomes selected if the EXEC that the client [awaits](Self::awaits) runs.
     pub(crate) database_after_exec: Option<u8>,
     pub(crate) order: PendingRequests,

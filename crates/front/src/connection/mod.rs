@@ -3,7 +3,7 @@
 //! - [`client`], [`profile`]: a connection's state; [`handshake`], [`command`]: commands that change it;
 //! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
 //! - [`allowance`]: the memory of large reads; [`large`]: the size and number of large requests;
-//! - [`place`]: which thread serves a client;
+//! - [`place`]: which thread serves a client; [`writes`]: what its requests may change;
 //! - [`permission`]: which requests a client may send; [`transaction`]: its MULTI and WATCH;
 //! - [`tracking`], [`tracked`]: the keys that clients have cached; [`tracking_commands`],
 //!   [`tracking_options`]: CLIENT TRACKING.
@@ -28,6 +28,7 @@ mod tracking_commands;
 mod tracking_options;
 pub(crate) mod transaction;
 mod undeclared;
+pub(crate) mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -36,6 +37,7 @@ use kvorum_base::ConnId;
 use kvorum_kv::Spec;
 use kvorum_resp::{Args, Replies, Version};
 
+use crate::audit::{Audit, AuditLine};
 use crate::event::{Effect, PortMode};
 use crate::limits::{ALL_HELD_BYTES_MAX, HOLDER_BYTES_MIN, OUTPUT_BYTES_PAUSE};
 use crate::request::RequestId;
@@ -87,6 +89,7 @@ pub(crate) struct Clients {
     /// The bytes of all replies so far.
     pub(crate) reply_bytes: u64,
     pub(crate) statistics: Statistics,
+    pub(crate) audit: Audit,
     /// What the clients of this process's other threads take of its limits.
     pub(crate) elsewhere: place::Usage,
 }
@@ -115,6 +118,7 @@ impl Clients {
         self.get(conn)?;
         self.end_tracking(conn);
         self.undeclared.closed(conn);
+        self.audit.closed(conn);
         self.links.remove(&conn);
         self.set_link_headroom(conn, None);
         let mut client = self.take_out(conn)?;
@@ -145,6 +149,11 @@ impl Clients {
                 .keep(&mut client.pending, request_id.seq, spec, args);
             self.statistics.hot.note(spec, named);
         }
+    }
+
+    pub(crate) fn note_refused_login(&mut self, conn: ConnId, user: &[u8]) {
+        let line = AuditLine::refused_login(user, &self[conn].profile.address);
+        self.audit.ended.push(line);
     }
 
     /// Keeps a client's unanswered requests out of the slow log, since they have waited behind a blocked one.
@@ -246,6 +255,7 @@ impl Clients {
     /// Ends a loop iteration: emits the effects that write to, close, pause or resume the affected clients.
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.recount_output();
+        effects.extend(self.audit.ended.drain(..).map(Box::new).map(Effect::Audit));
         let normal = self.output_limits.normal;
         let (mut touched, mut backlog_change) = (std::mem::take(&mut self.touched), 0);
         for conn in touched.drain(..) {

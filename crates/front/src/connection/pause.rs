@@ -13,7 +13,7 @@ use kvorum_kv::{NodeCommand, Run, Spec};
 
 use super::Clients;
 use super::client::Client;
-use super::permission::changes_keys;
+use super::writes::changes_keys;
 use crate::env::Env;
 
 #[derive(Clone, Copy, Default, Debug)]

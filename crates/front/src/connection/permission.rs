@@ -39,12 +39,6 @@ pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
         )
 }
 
-/// Returns true for a shard's command that may change keys. A backup's commands are logged too, but do not.
-#[inline]
-pub(crate) fn changes_keys(spec: &Spec) -> bool {
-    spec.is_write() && standby::is_refused(spec, None)
-}
-
 impl Client {
     /// Returns whether to act as a standalone Redis or as a cluster node for this command. Even at the port
     /// for cluster clients, some commands are forwarded to their shard instead of redirected.

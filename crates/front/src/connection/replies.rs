@@ -7,6 +7,7 @@ use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, Version, replay};
 
 use super::Clients;
 use super::client::Client;
+use crate::audit::AuditOutcome;
 use crate::backend::remote::wire;
 use crate::backend::remote::wire::Tag;
 use crate::limits::{LINK_OUTPUT_BYTES_PAUSE, SHORT_REPLY_BYTES, SMALL_READ_BYTES, UNREAD_REPLIES};
@@ -33,7 +34,7 @@ impl Clients {
         {
             return self.reply_indirectly(request_id, Box::new(write));
         }
-        let (mut denial, mut code) = (None, None);
+        let (mut denial, mut code, mut failure) = (None, None, None);
         let must_be_small = self.refuses_large_reply(request_id);
         let room = self.room_for(request_id);
         let (kind, members) = self.write_reply(request_id, |replies| {
@@ -48,8 +49,10 @@ impl Clients {
             if let Some(text) = replies.failure() {
                 denial = text.strip_prefix(IN_SCRIPT).map(Box::from);
                 code = replies.own_code().map(str::to_owned);
+                failure = Some(AuditOutcome::of_error(text));
             }
         });
+        self.audit.end(request_id.key(), kind, failure);
         if self.tracked.clients() > 0 {
             self.release_replies(request_id.conn);
         }
@@ -215,6 +218,8 @@ impl Clients {
     /// Refuses a request before it runs. This also aborts a transaction that is being queued.
     pub(crate) fn refuse(&mut self, request_id: RequestId, args: Args<'_>, text: &[u8]) {
         self.undeclared.end(request_id);
+        let failure = Some(AuditOutcome::of_error(text));
+        (self.audit).end(request_id.key(), ReplyKind::Nothing, failure);
         let client = &mut self[request_id.conn];
         if client.awaits == Some(request_id.seq) && client.database_after_exec.take().is_some() {
             client.awaits = None;

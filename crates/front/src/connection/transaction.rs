@@ -54,7 +54,7 @@ impl Client {
         if !self.connection.begin_transaction() {
             return Err("ERR MULTI calls can not be nested");
         }
-        self.has_new_permissions = false;
+        (self.has_new_permissions, self.queued_lines) = (false, Vec::new());
         Ok(())
     }
 
@@ -190,6 +190,8 @@ impl Clients {
         }
         // QUEUED is not counted in the statistics: EXEC is counted for the whole transaction.
         connection.reply(request_id.seq, |replies| replies.simple("QUEUED"));
+        let lines = self.audit.take(request_id.key());
+        self[request_id.conn].queued_lines.extend(lines);
     }
 
     /// Stores the key versions that WATCH has read, and replies. A key already watched keeps its version.

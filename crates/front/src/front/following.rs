@@ -8,7 +8,7 @@ use kvorum_kv::spec::Flags;
 use kvorum_kv::{NodeCommand, Run, Spec};
 
 use super::Front;
-use crate::connection::permission::changes_keys;
+use crate::connection::writes::changes_keys;
 use crate::outcome::RequestRefusal;
 
 pub(super) const READONLY: &str = "READONLY this cluster follows a Redis, whose data would overwrite the \

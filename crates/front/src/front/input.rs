@@ -7,6 +7,7 @@ use kvorum_kv::{Run, Spec};
 use kvorum_resp::{ArgsBuf, Request, is_before};
 
 use super::{Front, following};
+use crate::admin::audited;
 use crate::backend::local::Groups;
 use crate::backend::remote::texts::{self, SHORT};
 use crate::connection::client::Client;
@@ -193,6 +194,7 @@ impl Front {
         let is_for_all = || spec.flags.has(Flags::NO_AUTH) || proves_secret(spec, args);
         if !client.connection.is_authenticated() && !is_for_all() {
             let reply = client.login_needed(self.acl.users().default_user());
+            audited::begin(&mut self.cx, request_id, spec, args);
             return self.cx.clients.refuse(request_id, args, reply.as_bytes());
         }
         if client.profile.only_listens() && !listeners::may_send(spec) {
@@ -214,12 +216,14 @@ impl Front {
             self.cx.clients.hold_call(&call, Cause::Loop);
             return self.send_back(conn);
         }
+        let qualified = qualified.unwrap_or(args);
+        audited::begin(&mut self.cx, request_id, spec, qualified);
         let client = &self.cx.clients[conn];
-        if client.restricted.is_some() && !is_for_all() && !client.is_exempt(spec) {
-            let named = qualified.unwrap_or(args);
-            if let Err(text) = self.acl.check_permissions(&mut self.cx, conn, spec, named) {
-                return self.cx.clients.refuse(request_id, args, &text);
-            }
+        if client.restricted.is_some()
+            && !(is_for_all() || client.is_exempt(spec))
+            && let Err(text) = (self.acl).check_permissions(&mut self.cx, conn, spec, qualified)
+        {
+            return self.cx.clients.refuse(request_id, args, &text);
         }
         let (env, client) = (&self.cx.env, &self.cx.clients[conn]);
         let mode = client.mode_for(env, spec);
@@ -256,6 +260,9 @@ impl Front {
         let spelled_out = spelled_out.as_ref();
         let spelled_out = spelled_out.map(|(spec, args)| call.with(spec, args));
         let call = spelled_out.as_ref().unwrap_or(call);
+        if self.scripts.has_flushing {
+            audited::begin_scripts(&mut self.cx, call);
+        }
         let (client, spec) = (&mut self.cx.clients[call.request_id.conn], call.spec);
         let is_run_at_once = matches!(spec.run, Run::Node(command) if command.ends_queueing());
         if client.connection.transaction().is_some() && !is_run_at_once {

@@ -3,6 +3,7 @@
 use kvorum_resp::number::parse_integer;
 
 use super::{brief, push_hosts, push_led};
+use crate::audit::AuditLine;
 use crate::context::Context;
 use crate::proof::{proof, same_bytes};
 use crate::request::{Call, Origin, Ran};
@@ -40,6 +41,8 @@ pub(crate) fn handshake(cx: &mut Context, call: &Call<'_>, step: &[u8]) -> Ran {
         (b"router", _) if keys.need_secret => cx.clients.reply_error(request_id, NEEDS_SECRET),
         (b"router", _) => return open_link(cx, call, Origin::OrderedLink, None),
         (b"ordered" | b"numbered" | b"proof" | b"tool", _) if proved().is_none() => {
+            cx.clients
+                .note_refused_login(request_id.conn, AuditLine::SECRET);
             cx.clients.reply_error(request_id, WRONG_SECRET);
         }
         (b"ordered", _) => return open_link(cx, call, Origin::OrderedLink, proved()),

@@ -14,7 +14,7 @@ use kvorum_kv::catalog::{DICTIONARY_ROW, INDEX_ROW, RequestLimits, SETTING_ROW, 
 use kvorum_kv::limits::{STRING_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use kvorum_resp::number::parse_integer;
 
-use crate::limits::DENIALS_MAX;
+use crate::limits::{AUDITED_PATTERNS_BYTES_MAX, DENIALS_MAX};
 use crate::policy::{DatabasePolicies, Policies, Policy};
 use crate::staleness::Staleness;
 use notifications::Notifications;
@@ -25,6 +25,9 @@ pub(crate) const LOADING: &[u8] =
 pub(crate) const NOTIFICATIONS: &str = "notify-keyspace-events";
 pub(crate) const OUTPUT_LIMITS: &str = "client-output-buffer-limit";
 pub(crate) const LOCAL_READS: &str = "local-reads";
+pub(crate) const AUDITED_KEYS: &str = "audit-keys";
+/// The setting that holds the password of the user `default`.
+pub(crate) const PASSWORD: &str = "requirepass";
 pub(crate) const BULK_LEN: &str = "proto-max-bulk-len";
 pub(crate) const POLICY: &str = "maxmemory-policy";
 pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
@@ -249,6 +252,24 @@ pub(crate) fn row_of_staleness(value: &[u8]) -> Result<Vec<u8>, String> {
         true => staleness.to_string().into(),
         false => b"0=0".into(),
     })
+}
+
+/// Encodes the setting `audit-keys` for storage. The value `default` is encoded as empty.
+pub(crate) fn row_of_patterns(value: &[u8]) -> Result<Vec<u8>, String> {
+    match value.len() {
+        _ if value.eq_ignore_ascii_case(UNSET.as_bytes()) => Ok(Vec::new()),
+        ..=AUDITED_PATTERNS_BYTES_MAX => Ok(value.to_vec()),
+        _ => Err(format!(
+            "argument has at most {AUDITED_PATTERNS_BYTES_MAX} bytes"
+        )),
+    }
+}
+
+/// Returns true if CONFIG SET can change the setting of this name.
+pub(crate) fn is_changeable(name: &[u8]) -> bool {
+    let others = [AUDITED_KEYS, LOCAL_READS, OUTPUT_LIMITS, PASSWORD];
+    let mut all = SETTINGS.iter().map(|(_, name)| *name).chain(others);
+    all.any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
 }
 
 /// Returns a size as Redis reads it: `1k` is 1,000 bytes and `1kb` is 1,024.

@@ -16,6 +16,7 @@ use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
 use kvorum_resp::ArgsBuf;
 
+use crate::audit::AuditLine;
 use user::User;
 
 /// The user that a client acts as, unless it authenticates as another.
@@ -149,6 +150,12 @@ impl Users {
     #[must_use]
     pub fn admits(&self, name: &[u8], password: &[u8]) -> bool {
         self.get(name).is_some_and(|user| user.admits(password))
+    }
+
+    /// Returns the name of a refused login for the audit log. One that is no user's may be a password.
+    #[must_use]
+    pub fn audited_name<'a>(&self, name: &'a [u8]) -> &'a [u8] {
+        self.get(name).map_or(AuditLine::NO_USER, |_| name)
     }
 
     /// Returns true if a user may send this request, whose keys must be qualified with their database.

@@ -256,6 +256,7 @@ impl World {
             }
             Effect::Mail(_) => unreachable!("the front end has no threads"),
             Effect::Note(text) => self.notes.push(text),
+            Effect::Audit(_) => {}
             Effect::Stop => self.stopped = true,
         }
     }

@@ -182,6 +182,7 @@ impl<H: Host> Sockets<H> {
             Effect::ReadUsers(conn) => self.use_aclfile(keeper, conn, None),
             Effect::WriteUsers(conn, text) => self.use_aclfile(keeper, conn, Some(text)),
             Effect::Note(text) => tracing::warn!("{text}"),
+            Effect::Audit(line) => crate::audit::write(&line),
             // The event loop's main task decides when the loop ends.
             Effect::Stop => {}
         }

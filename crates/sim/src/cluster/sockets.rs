@@ -170,7 +170,7 @@ impl Sockets {
             }
             Effect::Pause(conn) => drop(self.unread.entry(conn).or_default()),
             Effect::Resume(conn) => return self.resume(conn),
-            Effect::Mail(_) => {}
+            Effect::Mail(_) | Effect::Audit(_) => {}
             Effect::Dial { link, address } => self.dial(link, &address, cluster),
             Effect::LinkOutput(link) => {
                 if let Some(connection) = self.links.get(&link) {

@@ -56,7 +56,13 @@ Other processes follow a change within a second. The reply to a change of `maxme
 ";
 
 /// The settings that take words: name, values, default and meaning. A node must take the quoted values.
-const WORDED: [[&str; 4]; 6] = [
+const WORDED: [[&str; 4]; 7] = [
+    [
+        "audit-keys",
+        "such as `billing:* user:*:role`",
+        "none",
+        "Patterns of the keys whose writes enter [the audit log](../operate/audit.md)",
+    ],
     [
         "client-output-buffer-limit",
         "such as `pubsub 64mb 16mb 60`",

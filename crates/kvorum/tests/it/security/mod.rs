@@ -1,5 +1,6 @@
 //! Passwords, users, secrets, and bytes from strangers.
 
+mod audit;
 mod changes;
 mod claims;
 mod files;
