@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kvorum_base::UnixMillis;
 use kvorum_kv::Catalog;
 
@@ -46,8 +47,8 @@ pub(crate) struct Env {
     pub(crate) audited_keys: Vec<Vec<u8>>,
     /// True while the cluster is closed to clients, as while a backup is restored. They then get `LOADING`.
     pub(crate) is_loading: bool,
-    /// True while an import follows a Redis. Clients' writes then get `READONLY`.
-    pub(crate) is_following: bool,
+    /// While an import follows a Redis: the catalog's row that tells which keys. Writes to them are refused.
+    pub(crate) followed: Option<Bytes>,
     pub(crate) ranges: Arc<RangeTable>,
     /// The highest feature level that any shard has, which every node supports. At least the floor.
     pub(crate) level: u32,

@@ -4,8 +4,6 @@ use std::str::FromStr;
 
 use kvorum_client::Login;
 
-use crate::error::{Result, failed};
-
 /// Where a source is: `redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://` for TLS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
@@ -14,18 +12,6 @@ pub struct Address {
     /// The database that the URL names. Without one, an import covers all databases.
     pub(crate) database: Option<u32>,
     pub is_encrypted: bool,
-}
-
-impl Address {
-    /// Fails if the URL names a single database, since `flag` applies to all databases.
-    pub(crate) fn refuse_database(&self, flag: &str) -> Result<()> {
-        match self.database {
-            None | Some(0) => Ok(()),
-            Some(named) => Err(failed!(
-                "{flag} copies all databases: remove /{named} from the URL"
-            )),
-        }
-    }
 }
 
 impl FromStr for Address {

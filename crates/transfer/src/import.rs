@@ -42,6 +42,8 @@ pub struct Options {
     pub login: Login,
     /// Only keys that match this SCAN pattern are copied, and no libraries.
     pub pattern: Option<String>,
+    /// Only one database of a running server is copied, into this one, and no libraries.
+    pub to_database: Option<u8>,
     /// Existing keys that differ are overwritten.
     pub replace: bool,
     /// Existing keys stay.

@@ -94,30 +94,34 @@ impl<'a> Live<'a> {
         tls: &Tls,
         options: &'a Options,
     ) -> Result<Self> {
-        if options.all_databases {
-            from.refuse_database("--all-databases")?;
+        if let (true, Some(named @ 1..)) = (options.all_databases, from.database) {
+            return Err(failed!(
+                "--all-databases copies all databases: remove /{named} from the URL"
+            ));
         }
         let mut sources = Source::all(from, tls).await?;
         let mut target = Target::connect(&options.to, &options.login).await?;
-        let is_whole = options.all_databases || from.database.is_none();
+        let is_whole =
+            options.all_databases || from.database.is_none() && options.to_database.is_none();
         if is_whole && options.prune && options.pattern.is_none() {
             // Making the cluster equal to the source is how an operator repairs a `--follow`.
             target.call(IMPORTER);
         }
-        let first = from.database.unwrap_or(0);
+        let (first, to) = (from.database.unwrap_or(0), options.to_database.unwrap_or(0));
+        let has_definitions = options.pattern.is_none() && options.to_database.is_none();
         let (mut report, mut libraries, mut others) =
             (Report::default(), Libraries::default(), BTreeSet::new());
         let mut indexes = Indexes::default();
         for source in &mut sources {
             others.extend(source.facts().await?.other_databases);
-            if options.pattern.is_none() {
+            if has_definitions {
                 source.add_libraries(&mut libraries, &mut report).await?;
             }
-            if options.pattern.is_none() && first == 0 {
+            if has_definitions && first == 0 {
                 indexes.add(source, &mut report).await?;
             }
         }
-        let mut pairs = vec![Pair { from: first, to: 0 }];
+        let mut pairs = vec![Pair { from: first, to }];
         for other in others {
             match known_database(other.into()) {
                 _ if !is_whole => drop(report.other_databases.insert(other)),
@@ -137,7 +141,7 @@ impl<'a> Live<'a> {
             options,
             sources,
             pairs,
-            databases: 0..if is_whole { DATABASES } else { 1 },
+            databases: if is_whole { 0..DATABASES } else { to..to + 1 },
             libraries,
             indexes,
             import,

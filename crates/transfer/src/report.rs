@@ -312,7 +312,7 @@ impl Report {
         for database in &self.other_databases {
             writeln!(
                 f,
-                "database {database} has keys too, which are left out: the URL names one database"
+                "database {database} has keys too, which are left out: the import covers one database"
             )?;
         }
         let refused = self

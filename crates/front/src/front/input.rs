@@ -4,7 +4,7 @@ use kvorum_base::ConnId;
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::spec::{Flags, Group};
 use kvorum_kv::{Run, Spec};
-use kvorum_resp::{ArgsBuf, Request, is_before};
+use kvorum_resp::{Args, ArgsBuf, Request, is_before};
 
 use super::{Front, following};
 use crate::admin::audited;
@@ -229,7 +229,7 @@ impl Front {
         let mode = client.mode_for(env, spec);
         let is_routed =
             mode == PortMode::Redis && (!client.is_on_thread() || client.is_one_redis());
-        if let Some(text) = refusal_by_state(env, client, spec, mode) {
+        if let Some(text) = refusal_by_state(env, client, spec, qualified, mode) {
             return self.cx.clients.refuse(request_id, args, &text);
         }
         self.monitors.show_request(&mut self.cx, conn, spec, args);
@@ -322,7 +322,7 @@ impl Front {
         let (env, client) = (&self.cx.env, &self.cx.clients[conn]);
         if client.is_killed {
             Err(CLOSING.into())
-        } else if env.is_following && following::is_write(spec) && client.is_read_only(env) {
+        } else if following::refuses(env, client, spec, call.args) {
             Err(following::READONLY.into())
         } else if client.restricted.is_some() && spec.is_of_shards() && !client.is_exempt(spec) {
             (self.acl).check_permissions(&mut self.cx, conn, spec, call.args)
@@ -379,12 +379,18 @@ impl Front {
 
 /// Returns the error for a request that the cluster's present state forbids to this client.
 #[inline]
-fn refusal_by_state(env: &Env, client: &Client, spec: &Spec, mode: PortMode) -> Option<Vec<u8>> {
+fn refusal_by_state(
+    env: &Env,
+    client: &Client,
+    spec: &'static Spec,
+    args: Args<'_>,
+    mode: PortMode,
+) -> Option<Vec<u8>> {
     if env.is_loading
         && let Some(text) = client.refusal_while_loading(env, spec)
     {
         Some(text.to_vec())
-    } else if env.is_following && following::is_write(spec) && client.is_read_only(env) {
+    } else if following::refuses(env, client, spec, args) {
         Some(following::READONLY.into())
     } else if mode != PortMode::Redis && env.ranges.ordered() != 0 {
         client.refusal_by_order(env, spec).map(String::into_bytes)

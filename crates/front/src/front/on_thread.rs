@@ -72,6 +72,7 @@ impl Front {
         if !Arc::ptr_eq(&env.catalog, &state.catalog) {
             env.catalog = state.catalog;
             self.follow_settings();
+            self.follow_import();
             // The loop has logged the changes.
             (self.cx.env.effects).retain(|effect| !matches!(effect, Effect::Note(_)));
         }

@@ -280,7 +280,7 @@ impl Front {
         self.threads.are_open = self.threads.are_wanted
             && self.stopping.is_none()
             && !(self.cx.clients.pause.is_on(env.now_tick) || self.monitors.wants_calls())
-            && !(env.is_loading || env.is_following || self.cx.is_level_unknown());
+            && !(env.is_loading || self.cx.is_level_unknown());
         if was_open && !self.threads.are_open {
             for conn in self.cx.clients.select(|client| client.is_leaving) {
                 self.cx.clients[conn].is_leaving = false;

@@ -5,6 +5,8 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use kvorum_base::name::DATABASES;
 use kvorum_base::words::counted;
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::follow::{self, Status};
@@ -71,8 +73,13 @@ pub(super) struct Options {
     #[command(flatten)]
     login: LoginFlags,
     /// Copy only keys that match this SCAN pattern, and no function libraries
-    #[arg(long = "match", value_name = "PATTERN")]
+    #[arg(long = "match", value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new())]
     pattern: Option<String>,
+    /// Copy only the keys of one database of a running server, into this database of the cluster. The URL
+    /// names the source's database, by default 0
+    #[arg(long, value_name = "N", conflicts_with_all = ["all_databases", "check", "detach", "ef_runtime"])]
+    #[arg(value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    to_database: Option<u8>,
     /// Overwrite existing keys and libraries that differ. Use this flag to resume an interrupted
     /// import
     #[arg(long, conflicts_with = "skip")]
@@ -90,10 +97,10 @@ pub(super) struct Options {
     /// Write nothing: compare the cluster with a running server, and fail if they differ
     #[arg(long, conflicts_with_all = ["replace", "skip", "no_verify"])]
     compare: bool,
-    /// Act as a replica of a running server: copy all its databases into an empty cluster, then apply
-    /// its writes and show the lag. The cluster refuses clients' writes until --finish or --detach. Run the
-    /// same command to resume
-    #[arg(long, conflicts_with_all = ["pattern", "skip", "compare"])]
+    /// Act as a replica of a running server: copy its keys, then apply its writes and show the lag. The
+    /// cluster must not have those keys, and refuses clients' writes to them until --finish or --detach. Run
+    /// the same command to resume
+    #[arg(long, conflicts_with_all = ["skip", "compare"])]
     follow: bool,
     /// With --follow, after the source's writers have stopped: catch up, compare both sides, and end the
     /// migration
@@ -144,6 +151,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         to: addresses(cluster, &options.to, "--to")?,
         login: options.login.login(),
         pattern: options.pattern.clone(),
+        to_database: options.to_database,
         replace: options.replace,
         skip: options.skip,
         no_verify: options.no_verify,
@@ -165,6 +173,9 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
             return Err(
                 "--follow, --compare and --ef-runtime need a running server: give --from redis://HOST".into(),
             );
+        }
+        Origin::File(_) if options.to_database.is_some() => {
+            return Err("--to-database needs a running server: give --from redis://HOST".into());
         }
         Origin::File(path) => copy(&|| file::import(path, &order))?,
     };

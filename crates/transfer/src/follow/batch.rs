@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_base::name::{name_of, parts_of};
+use kvorum_base::name::{key_of, name_of, parts_of};
 use kvorum_kv::limits::KEY_BYTES_MAX;
 use kvorum_rdb::{Kind, Part, open_payload, read_value};
 use kvorum_resp::ArgsBuf;
 
 use super::field_expiry::FieldExpiries;
+use super::scope::Scope;
 use super::stale::Tracker;
 use crate::error::{Error, Result, failed};
 use crate::file::known_database;
@@ -27,6 +28,9 @@ pub(super) type Advance = (usize, (u64, u64));
 
 #[derive(Default)]
 pub(super) struct Batch {
+    pub(super) scope: Scope,
+    /// True if the last command of the stream has concerned a followed key.
+    is_concerned: bool,
     pub(super) transaction: Transaction,
     /// The points at which the transaction may be split. One follows each command or MULTI block of the
     /// source, and each key that was copied again.
@@ -47,8 +51,9 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(tracker: Tracker, may_abandon: bool) -> Self {
+    pub(super) fn new(scope: Scope, tracker: Tracker, may_abandon: bool) -> Self {
         Self {
+            scope,
             tracker,
             may_abandon,
             ..Self::default()
@@ -56,26 +61,47 @@ impl Batch {
     }
 
     /// Adds a command of the stream. `is_of_cluster` is true if its server is one primary of a Redis Cluster.
+    /// Returns false if the command concerns no followed key.
     pub(super) fn add(
         &mut self,
         database: u64,
         command: &[&[u8]],
         is_of_cluster: bool,
+    ) -> Result<bool> {
+        self.is_concerned = self.scope.is_whole();
+        match crate::indexes::replicated(command) {
+            Some(command) if self.scope.is_whole() => self.define_index(command),
+            Some(_) => {}
+            None => {
+                let database = self.scope.target_of(database).and_then(known_database);
+                self.add_write(database, command, is_of_cluster)?;
+            }
+        }
+        Ok(self.is_concerned)
+    }
+
+    fn define_index(&mut self, command: Argv) {
+        // Drop any leftover index of this name first. A FLUSHALL drops the source's indexes, but its replay
+        // inside a transaction leaves the cluster's in place.
+        if let [verb, name, ..] = &command[..]
+            && verb == b"FT.CREATE"
+        {
+            self.definitions.push(args_from(&[b"FT.DROPINDEX", name]));
+        }
+        self.definitions.push(command);
+    }
+
+    /// Adds any other command. `database` is that of the cluster, if the command's database is followed.
+    fn add_write(
+        &mut self,
+        database: Option<u8>,
+        command: &[&[u8]],
+        is_of_cluster: bool,
     ) -> Result<()> {
+        let is_whole = self.scope.is_whole();
         let name = || command[0].escape_ascii();
         let reload = || Err(Error::NeedsSnapshot(format!("the source ran {}", name())));
-        if let Some(command) = crate::indexes::replicated(command) {
-            // Drop any leftover index of this name first. A FLUSHALL drops the source's indexes, but its
-            // replay inside a transaction leaves the cluster's in place.
-            if let [verb, name, ..] = &command[..]
-                && verb == b"FT.CREATE"
-            {
-                self.definitions.push(args_from(&[b"FT.DROPINDEX", name]));
-            }
-            self.definitions.push(command);
-            return Ok(());
-        }
-        match (command, known_database(database)) {
+        match (command, database) {
             ([b"EVAL" | b"EVALSHA" | b"FCALL", ..], _) => {
                 return Err(failed!(
                     "the source replicates scripts instead of their effects: upgrade it, or import without --follow"
@@ -83,6 +109,8 @@ impl Batch {
             }
             ([b"SWAPDB" | b"SFLUSH" | b"TRIMSLOTS" | b"CLUSTER", ..], _) => return reload(),
             ([b"FLUSHALL" | b"FLUSHDB", ..], _) if is_of_cluster => return reload(),
+            // The cluster's other keys must stay.
+            ([b"FLUSHALL", ..], _) | ([b"FLUSHDB", ..], Some(_)) if !is_whole => return reload(),
             ([b"FLUSHALL", ..], _) | ([b"FLUSHDB", ..], Some(0)) => {
                 self.transaction.add(0, &command[..1]);
                 self.tracker.forget_stored();
@@ -94,6 +122,7 @@ impl Batch {
             ([_], Some(_)) => return reload(),
             // This changes no value. The final comparison names the keys that it protects.
             ([b"BLESS", ..], _) => {}
+            ([b"FUNCTION", ..], _) if !is_whole => {}
             ([b"FUNCTION", verb, rest @ ..], _) => self.definitions.push(match rest {
                 [.., source] if is(verb, &["LOAD"]) => {
                     args_from(&[b"FUNCTION", verb, b"REPLACE", source])
@@ -105,9 +134,10 @@ impl Batch {
                 }
                 _ => args_from(command),
             }),
-            // kvorum has no database above 15, so skip the write; the final comparison will report its key.
+            // The database is not followed, or is above 15. Then the final comparison will report the key.
             // If the command moves or copies a key into another database, fetch the new key from the source.
-            (_, None) => self.distrust(&Vec::from_iter(destination(command))),
+            (_, None) => self.distrust(&Vec::from_iter(self.destination_of(command))),
+            _ if !command[1..].iter().any(|arg| self.scope.has_key(arg)) => {}
             _ if is_too_long(command) => {
                 return Err(Error::NeedsSnapshot(format!(
                     "an argument of {} exceeds kvorum's limit",
@@ -201,7 +231,7 @@ impl Batch {
         let keys = logged::lacked(command).map_or(&command[1..], |lacked| lacked.keys);
         let keys = keys.iter().filter(|key| key.len() <= KEY_BYTES_MAX);
         let names = keys.map(|key| name_of(database, key).into_owned());
-        self.distrust(&Vec::from_iter(names.chain(destination(command))));
+        self.distrust(&Vec::from_iter(names.chain(self.destination_of(command))));
     }
 
     fn queue(&mut self, database: u8, request: &ArgsBuf) {
@@ -216,7 +246,14 @@ impl Batch {
             return self.skip(database, &command);
         };
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
-        names.extend(destination(&command));
+        names.extend(self.destination_of(&command));
+        // A command that uses other keys, or numbers the databases as the source does, must not run here.
+        if !names.iter().all(|name| self.scope.has_key(key_of(name)))
+            || self.scope.pair.is_some() && destination(&command).is_some()
+        {
+            return self.distrust(&names);
+        }
+        self.is_concerned = true;
         self.track(&command, &names);
         if names.iter().any(|name| self.abandoned.contains(name)) {
             self.distrust(&names);
@@ -269,9 +306,16 @@ impl Batch {
     }
 
     fn distrust(&mut self, names: &[Vec<u8>]) {
-        for name in names.iter().filter(|name| !self.abandoned.contains(*name)) {
-            self.tracker.mark_stale(name);
+        for name in names {
+            if self.scope.has_key(key_of(name)) && !self.abandoned.contains(name) {
+                self.is_concerned = true;
+                self.tracker.mark_stale(name);
+            }
         }
+    }
+
+    fn destination_of(&self, command: &[&[u8]]) -> Option<Vec<u8>> {
+        destination(command).and_then(|(database, key)| self.scope.name_of(database, key))
     }
 }
 
@@ -301,8 +345,8 @@ fn has_capped_rate(command: &[&[u8]]) -> bool {
     rate.and_then(parsed::<f64>).is_some_and(|rate| rate > 0.25)
 }
 
-/// Returns the name of the key that MOVE or COPY creates in an explicitly named database.
-fn destination(command: &[&[u8]]) -> Option<Vec<u8>> {
+/// Returns the database that MOVE or COPY names explicitly, and the key that it creates there.
+fn destination<'a>(command: &[&'a [u8]]) -> Option<(u64, &'a [u8])> {
     let (key, database) = match *command {
         [b"MOVE", key, database, ..] => (key, database),
         [b"COPY", _, key, ref options @ ..] => (
@@ -311,7 +355,7 @@ fn destination(command: &[&[u8]]) -> Option<Vec<u8>> {
         ),
         _ => return None,
     };
-    Some(name_of(known_database(parsed(database)?)?, key).into_owned())
+    Some((parsed(database)?, key))
 }
 
 #[cfg(test)]
@@ -369,6 +413,42 @@ mod tests {
     }
 
     #[test]
+    fn only_commands_on_followed_keys_are_applied() {
+        let scope = Scope {
+            pattern: Some("app:*".into()),
+            pair: Some((1, 4)),
+        };
+        // Each case has the source's database, a command, whether it is applied, and the stale key.
+        for (database, line, is_applied, stale) in [
+            (1, "INCR app:n", true, None),
+            (1, "MSET other 1 app:n 2", true, None),
+            (1, "SET other app:n", false, None),
+            (0, "INCR app:n", false, None),
+            (4, "FLUSHDB", false, None),
+            (1, "FUNCTION FLUSH", false, None),
+            (1, "FT.DROPINDEX app:i", false, None),
+            (1, "RENAME other app:n", false, Some("app:n")),
+            (1, "DEL other app:n", false, Some("app:n")),
+            (1, "MOVE app:n 4", false, Some("app:n")),
+            (0, "COPY other app:n DB 1", false, Some("app:n")),
+            (1, "ZMOVE other app:n MIN", false, Some("app:n")),
+        ] {
+            let mut batch = Batch::new(scope.clone(), Tracker::default(), false);
+            let command = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let is_concerned = batch.add(database, &command, false).expect(line);
+            let stale =
+                BTreeSet::from_iter(stale.map(|key| name_of(4, key.as_bytes()).into_owned()));
+            assert_eq!(is_concerned, is_applied || !stale.is_empty(), "{line}");
+            assert_eq!(batch.commands.len(), usize::from(is_applied), "{line}");
+            assert_eq!(
+                (batch.tracker.stale(), batch.definitions.len()),
+                (&stale, 0),
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
     fn a_key_stays_stale_if_the_cluster_refuses_its_copy() {
         let (mut batch, name) = (Batch::default(), name_of(0, b"k").into_owned());
         batch.refresh(name.clone(), Some(b"\0\x01v\x51\0\0\0\0\0\0\0\0\0"), None);
@@ -384,7 +464,7 @@ mod tests {
 
     #[test]
     fn expired_fields_do_not_make_an_abandoned_hash_stale() {
-        let mut batch = Batch::new(Tracker::default(), true);
+        let mut batch = Batch::new(Scope::default(), Tracker::default(), true);
         batch.abandon(&name_of(0, b"h"), "it is too large");
         for line in ["HPEXPIREAT h 100 FIELDS 1 f", "HPEXPIREAT h 200 FIELDS 1 g"] {
             let command = Vec::from_iter(line.split(' ').map(str::as_bytes));

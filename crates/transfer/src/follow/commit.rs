@@ -16,14 +16,14 @@ use crate::units::now_ms;
 
 pub(super) struct Committer<'a> {
     ledger: &'a mut Ledger,
-    source: &'a str,
+    source: String,
     /// The most source commands or MULTI blocks in one transaction. It is halved when the cluster refuses a
     /// transaction, and grows by an eighth after each batch.
     units_max: usize,
 }
 
 impl<'a> Committer<'a> {
-    pub(super) fn new(ledger: &'a mut Ledger, source: &'a str) -> Self {
+    pub(super) fn new(ledger: &'a mut Ledger, source: String) -> Self {
         Self {
             ledger,
             source,
@@ -77,7 +77,7 @@ impl<'a> Committer<'a> {
 
     pub(super) fn end(self, cluster: &mut Cluster<'_>) -> Result<()> {
         let mut last = Transaction::default();
-        last.add(0, &[b"DEL", STALE_KEY]);
+        last.add(self.ledger.database, &[b"DEL", STALE_KEY]);
         self.ledger.commit(cluster, &last, None).map(drop)
     }
 
@@ -95,9 +95,9 @@ impl<'a> Committer<'a> {
             let to = cuts.last().map_or(from, |cut| cut.0);
             let mut part = batch.transaction.part(from, to);
             // Save the list of keys to copy again in the same transaction, so that a crash loses none.
-            change_set(&mut part, b"SADD", stale);
+            self.change_set(&mut part, b"SADD", stale);
             let mut next = Checkpoint::new(
-                self.source,
+                &self.source,
                 self.stored(),
                 batch.tracker.has_seen_field_expiries(),
             );
@@ -109,7 +109,7 @@ impl<'a> Committer<'a> {
                 position.id.clone_from(&last.id);
             }
             if rest.is_empty() {
-                change_set(&mut part, b"SREM", fresh);
+                self.change_set(&mut part, b"SREM", fresh);
             }
             match with_retries(|| self.ledger.commit(cluster, &part, Some(&next))) {
                 Ok(failed) => {
@@ -136,14 +136,14 @@ impl<'a> Committer<'a> {
             .as_ref()
             .map_or(Vec::new(), |stored| stored.positions.clone())
     }
-}
 
-fn change_set(transaction: &mut Transaction, command: &[u8], names: &[Vec<u8>]) {
-    if !names.is_empty() {
-        let args = [command, STALE_KEY]
-            .into_iter()
-            .chain(names.iter().map(Vec::as_slice));
-        transaction.add(0, &Vec::from_iter(args));
+    fn change_set(&self, transaction: &mut Transaction, command: &[u8], names: &[Vec<u8>]) {
+        if !names.is_empty() {
+            let args = [command, STALE_KEY]
+                .into_iter()
+                .chain(names.iter().map(Vec::as_slice));
+            transaction.add(self.ledger.database, &Vec::from_iter(args));
+        }
     }
 }
 

@@ -193,7 +193,9 @@ impl Feed {
                 .cloned(),
         );
         for names in names.chunk_by(|one, next| database_of(one) == database_of(next)) {
-            source.select(database_of(&names[0]).into()).await?;
+            source
+                .select(batch.scope.source_of(database_of(&names[0])))
+                .await?;
             let mut requests = Vec::new();
             for key in names.iter().map(|name| key_of(name)) {
                 put_args(&mut requests, &[b"MULTI"]);

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kvorum_base::name::{DATABASES, name_of};
+use kvorum_base::name::name_of;
 use kvorum_client::Request;
 use kvorum_resp::answer::Elements;
 
@@ -13,6 +13,7 @@ use super::commit::Committer;
 use super::feed::Feed;
 use super::field_expiry::FieldExpiries;
 use super::position::Ledger;
+use super::scope::Scope;
 use super::stale::Tracker;
 use super::{FollowOptions, Status, stopped};
 use crate::error::{Error, Result};
@@ -64,12 +65,12 @@ impl<'a, 'c> Follower<'a, 'c> {
         knowledge: Knowledge,
     ) -> Self {
         let (batch, now) = (
-            Batch::new(tracker, order.ignore_unsupported),
+            Batch::new(Scope::of(order), tracker, order.ignore_unsupported),
             Instant::now(),
         );
         Self {
             cluster,
-            committer: Committer::new(ledger, &order.from.server),
+            committer: Committer::new(ledger, order.source()),
             feeds,
             batch,
             knowledge,
@@ -130,9 +131,10 @@ impl<'a, 'c> Follower<'a, 'c> {
         runtime.block_on(Setup::read(&mut source, report))
     }
 
-    /// Copies the source's users and settings into the cluster, which has no other keys, and ends the import.
+    /// Copies the source's users and settings into the cluster, and ends the import.
     pub(super) fn end(self, setup: &Setup, report: &mut Report) -> Result<()> {
-        (self.cluster.runtime).block_on(setup.copy(self.cluster.target, true, report))?;
+        let was_empty = self.batch.scope.is_whole();
+        (self.cluster.runtime).block_on(setup.copy(self.cluster.target, was_empty, report))?;
         self.committer.end(self.cluster)
     }
 
@@ -146,13 +148,14 @@ impl<'a, 'c> Follower<'a, 'c> {
             has_taken = true;
             for (database, command) in unit {
                 let command = Vec::from_iter(command.iter().map(Vec::as_slice));
-                if !matches!(command[0], b"DEL" | b"UNLINK" | b"HDEL" | b"PFCOUNT") {
+                let is_of_client = !matches!(command[0], b"DEL" | b"UNLINK" | b"HDEL" | b"PFCOUNT");
+                if is_of_client {
                     self.maybe_read_expiries()?;
-                    self.writes += 1;
                 }
-                self.commands += 1;
-                self.batch
-                    .add(database, &command, self.feeds[at].upstream.is_of_cluster())?;
+                if (self.batch).add(database, &command, self.feeds[at].upstream.is_of_cluster())? {
+                    self.writes += u64::from(is_of_client);
+                    self.commands += 1;
+                }
             }
             self.batch
                 .allow_cut(Some((at, self.feeds[at].feed_position())));
@@ -160,7 +163,7 @@ impl<'a, 'c> Follower<'a, 'c> {
         Ok(has_taken)
     }
 
-    /// Loads the expiry times of all the cluster's keys, unless that was done already. It is deferred until
+    /// Loads the expiry times of all followed keys, unless that was done already. It is deferred until
     /// the first replicated write, since a run that only ends the migration may see none, and need not pay
     /// for this scan.
     fn maybe_read_expiries(&mut self) -> Result<()> {
@@ -172,12 +175,12 @@ impl<'a, 'c> Follower<'a, 'c> {
             Progress::new("read the TTLs of", None),
         );
         tracker.known = Some(HashSet::new());
-        for database in 0..DATABASES {
+        for database in self.batch.scope.databases() {
             self.cluster.target.select(database);
             if self.cluster.count()? == 0 {
                 continue;
             }
-            each_page(self.cluster, b"*", |cluster, keys| {
+            each_page(self.cluster, self.batch.scope.pattern(), |cluster, keys| {
                 let requests = Vec::from_iter(
                     keys.iter()
                         .map(|key| Request::new(key, &[b"PEXPIRETIME", key])),

@@ -15,6 +15,7 @@
 //! What neither can mend stops the import, unless the operator has allowed it to go on.
 //!
 //! A new snapshot would erase clients' writes, so the cluster refuses them until the import ends (`guard`).
+//! An import may follow only some keys (`scope`). The others then stay in use on both sides.
 //!
 //! Keys get their true expiry times immediately. Postponing these until the end would need no repairs, but a
 //! cluster whose importer was merely stopped would keep its keys for ever.
@@ -28,6 +29,7 @@ mod guard;
 mod parser;
 mod position;
 mod psync;
+mod scope;
 mod spool;
 mod stale;
 mod start;
@@ -43,6 +45,7 @@ use serde::Serialize;
 use self::follower::{Follower, Knowledge};
 pub use self::guard::detach;
 use self::position::{Ledger, POSITION_KEY};
+use self::scope::Scope;
 use self::upstream::Upstream;
 use crate::address::Address;
 use crate::error::{Error, Result, failed};
@@ -68,12 +71,22 @@ pub struct FollowOptions {
     pub from: Address,
     /// The encryption of the source's connections.
     pub tls: Tls,
-    /// The options for the target cluster. Unless `prune` is set, the cluster must be empty at first.
+    /// The options for the target cluster. Unless `prune` is set, it must lack the followed keys at first.
     pub options: Options,
     /// True to catch up, compare both sides, and end the migration if they are equal.
     pub finish: bool,
     /// True if data that kvorum does not support neither stops the import nor counts as a difference.
     pub ignore_unsupported: bool,
+}
+
+impl FollowOptions {
+    /// Returns the source as a checkpoint names it.
+    fn source(&self) -> String {
+        match Scope::of(self).pair {
+            Some((from, _)) => format!("{}/{from}", self.from.server),
+            None => self.from.server.clone(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -96,8 +109,10 @@ pub fn run(
     connector: &Connector,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
-    order.from.refuse_database("--follow")?;
-    order.options.all_databases = true;
+    let scope = Scope::of(&order);
+    // The final comparison covers the same databases.
+    order.options.all_databases = scope.pair.is_none();
+    order.options.to_database = scope.pair.map(|(_, to)| to);
     let runtime = &Runtime::new()?;
     // Connect once without retries, so that a wrong address fails at once. Later outages are waited out.
     let upstreams = runtime.block_on(Upstream::all(&order.from, &order.tls))?;
@@ -108,14 +123,16 @@ pub fn run(
         order.options.to.first().ok_or(NO_PORT)?;
         *target = runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
     }
+    guard::check_alone(runtime, connector, &scope)?;
     target.call(IMPORTER);
     let cluster = &mut Cluster { runtime, target };
     let ended = keep_following(cluster, connector, &order, upstreams, tell);
     // Without a checkpoint, the import has finished or never began, so nothing can resume it.
-    let reopened = Ledger::read(cluster, 0, POSITION_KEY).and_then(|ledger| match ledger.current {
-        None => guard::admit_writes(runtime, connector),
-        Some(_) => Ok(()),
-    });
+    let reopened =
+        Ledger::read(cluster, scope.home(), POSITION_KEY).and_then(|ledger| match ledger.current {
+            None => guard::admit_writes(runtime, connector, &scope.row()),
+            Some(_) => Ok(()),
+        });
     ended.and_then(|report| reopened.map(|()| report))
 }
 
@@ -126,9 +143,10 @@ fn keep_following(
     mut upstreams: Vec<Upstream>,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
-    let (runtime, mut ledger, mut dead_end) = (cluster.runtime, Ledger::open(cluster)?, None);
+    let (runtime, scope) = (cluster.runtime, Scope::of(order));
+    let (mut ledger, mut dead_end) = (Ledger::open(cluster, scope.home())?, None);
     if ledger.current.is_some() {
-        guard::refuse_writes(runtime, connector)?;
+        guard::refuse_writes(runtime, connector, &scope)?;
     }
     let mut broken_snapshots = 0;
     loop {
@@ -184,11 +202,18 @@ fn follow(
     may_resume: bool,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
+    // The server may be another one with the same stream, but another database needs its own snapshot.
+    let source = order.source();
+    let is_same_database = |other: &str| other.split('/').nth(1) == source.split('/').nth(1);
     let ((feeds, tracker), knowledge) = match &ledger.current {
-        Some(stored) if may_resume && !stored.positions.is_empty() => (
-            start::resume(cluster, order, upstreams, stored)?,
-            Knowledge::None,
-        ),
+        Some(stored)
+            if may_resume && !stored.positions.is_empty() && is_same_database(&stored.source) =>
+        {
+            (
+                start::resume(cluster, order, upstreams, stored)?,
+                Knowledge::None,
+            )
+        }
         _ => (
             start::load(cluster, connector, ledger, upstreams, order)?,
             Knowledge::All,

@@ -6,8 +6,8 @@ use crate::error::{Error, Result};
 use crate::store::Cluster;
 use crate::transaction::Transaction;
 
-/// The importer's bookkeeping keys, in database 0. Backups, exports and comparisons skip all keys with this
-/// prefix.
+/// The importer's bookkeeping keys, in its first database. Backups, exports and comparisons skip all keys
+/// with this prefix.
 pub(super) const POSITION_KEY: &[u8] = b"kvorum-import:{follow}:position";
 pub(super) const STALE_KEY: &[u8] = b"kvorum-import:{follow}:stale";
 
@@ -26,7 +26,7 @@ pub(super) struct Position {
 pub(super) struct Checkpoint {
     /// A random number that makes each checkpoint unique.
     stamp: u64,
-    /// The server that `--from` named.
+    /// The server that `--from` named, and after a slash its database if only one is followed.
     pub(super) source: String,
     /// The position in each source server's replication stream; empty while a snapshot is being loaded.
     pub(super) positions: Vec<Position>,
@@ -50,9 +50,9 @@ impl Checkpoint {
 
 impl Ledger {
     /// Loads the import's checkpoint from the cluster and rewrites it, which stops any earlier importer.
-    pub(super) fn open(cluster: &mut Cluster<'_>) -> Result<Self> {
+    pub(super) fn open(cluster: &mut Cluster<'_>, database: u8) -> Result<Self> {
         loop {
-            let mut ledger = Self::read(cluster, 0, POSITION_KEY)?;
+            let mut ledger = Self::read(cluster, database, POSITION_KEY)?;
             let Some(found) = ledger.current.clone() else {
                 return Ok(ledger);
             };

@@ -1,23 +1,25 @@
-//! How following begins: from the checkpoint, or with snapshots that replace all keys of the cluster.
+//! How following begins: from the checkpoint, or with snapshots that replace all followed keys.
 
 use std::time::{Duration, Instant};
 
-use kvorum_base::name::{DATABASES, name_of};
+use kvorum_base::name::name_of;
 use kvorum_base::words::counted;
 use kvorum_client::{Request, Runtime};
+use kvorum_rdb::Key;
 
 use super::feed::Feed;
 use super::field_expiry::FieldExpiries;
 use super::guard::refuse_writes;
 use super::position::{Checkpoint, Ledger, Position, STALE_KEY};
 use super::psync::Receiver;
+use super::scope::Scope;
 use super::stale::Tracker;
 use super::upstream::{Upstream, slots_moved};
 use super::{FollowOptions, stopped};
 use crate::error::{Error, Result, failed};
 use crate::extra;
 use crate::file::load::Loader;
-use crate::file::open::Opened;
+use crate::file::open::{Opened, Reader};
 use crate::file::{check, each_key, known_database};
 use crate::import::Import;
 use crate::indexes::{self, Indexes};
@@ -32,9 +34,6 @@ use crate::transaction::Transaction;
 /// While an importer loads a snapshot, it checks at this interval whether another importer has taken over,
 /// since nothing else would stop its writes. A new importer waits three intervals before it writes.
 pub(super) const POLL: Duration = Duration::from_millis(500);
-
-const OVERWRITE: &str =
-    "Add --replace --prune to remove all keys of the cluster and load those of the source";
 
 pub(super) fn resume(
     cluster: &mut Cluster<'_>,
@@ -64,7 +63,7 @@ pub(super) fn resume(
         let mut import = Import::new(cluster.target.sibling(0), true, Report::default(), None);
         (cluster.runtime).block_on(import.change_ef_runtime(&order.options.ef_runtime))?;
     }
-    cluster.target.select(0);
+    cluster.target.select(Scope::of(order).home());
     let stale = texts(&cluster.query(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
     // Assume that a server which does not answer supports expiring fields.
     let may_have_field_expiries = !stored.no_field_deadlines
@@ -82,18 +81,18 @@ pub(super) fn load(
     upstreams: &[Upstream],
     order: &FollowOptions,
 ) -> Result<(Vec<Feed>, Tracker)> {
-    let (began, runtime, source) = (Instant::now(), cluster.runtime, &order.from.server);
-    let earlier = ledger.current.clone();
+    let (began, runtime, source) = (Instant::now(), cluster.runtime, &order.source());
+    let (earlier, scope) = (ledger.current.clone(), &Scope::of(order));
     check_overwrite(cluster, earlier.as_ref(), order, None)?;
     if earlier.is_none() {
-        refuse_writes(runtime, connector)?;
+        refuse_writes(runtime, connector, scope)?;
     }
     notice("waiting for the source's snapshot");
     let (mut libraries, mut report) = (Libraries::default(), Report::default());
-    let (feeds, files, keys) = receive(upstreams, &mut libraries, &mut report)?;
+    let (feeds, files, keys) = receive(upstreams, scope, &mut libraries, &mut report)?;
     if earlier.is_none() {
         // `--detach` or another importer's failure may have admitted clients during the wait.
-        refuse_writes(runtime, connector)?;
+        refuse_writes(runtime, connector, scope)?;
     }
     let positions = Vec::from_iter(feeds.iter().map(Feed::position));
     check_overwrite(cluster, earlier.as_ref(), order, Some((&positions, keys)))?;
@@ -101,7 +100,7 @@ pub(super) fn load(
     import.target.select(0);
     let indexes = runtime.block_on(read_indexes(&mut import, upstreams, order))?;
     let mut reset = Transaction::default();
-    reset.add(0, &[b"DEL", STALE_KEY]);
+    reset.add(scope.home(), &[b"DEL", STALE_KEY]);
     ledger.commit(
         cluster,
         &reset,
@@ -109,13 +108,15 @@ pub(super) fn load(
     )?;
     if earlier.is_some() {
         std::thread::sleep((3 * POLL).saturating_sub(began.elapsed()));
-        cluster.query(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
+        if scope.is_whole() {
+            cluster.query(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
+        }
     }
     let target = &mut import.target;
     extra::find(
         &mut Cluster { runtime, target },
-        0..DATABASES,
-        None,
+        scope.databases(),
+        scope.pattern.as_deref(),
         true,
         &mut Report::default(),
         |_, keys| ledger.check(cluster).map(|()| keys),
@@ -124,7 +125,9 @@ pub(super) fn load(
     runtime.block_on(import.copy_libraries(&libraries, false))?;
     runtime.block_on(import.copy_indexes(&indexes, false))?;
     import.progress = Progress::new("copied", Some(keys));
-    let tracker = copy(runtime, &mut import, &files, || ledger.check(cluster))?;
+    let tracker = copy(runtime, &mut import, scope, &files, || {
+        ledger.check(cluster)
+    })?;
     import.report.seconds = began.elapsed().as_secs_f64();
     // Stop before the positions are stored, or the next importer would resume and know nothing of this.
     if !order.ignore_unsupported && import.report.complaint(false, false).is_some() {
@@ -137,9 +140,10 @@ pub(super) fn load(
 }
 
 /// Fetches and verifies a snapshot of each source server. Returns the servers' streams, the snapshots, and
-/// their total number of keys.
+/// their total number of followed keys.
 fn receive(
     upstreams: &[Upstream],
+    scope: &Scope,
     libraries: &mut Libraries,
     report: &mut Report,
 ) -> Result<(Vec<Feed>, Vec<Opened>, u64)> {
@@ -147,9 +151,16 @@ fn receive(
     for upstream in upstreams {
         let (receiver, snapshot) = Receiver::start(upstream, None)?;
         let (file, offset) = snapshot.ok_or(Error::Protocol)?;
-        keys += check(&file, libraries, report)
-            .map_err(|error| file.wrong(&error))?
-            .0;
+        let wrong = |error| file.wrong(&error);
+        if scope.is_whole() {
+            keys += check(&file, libraries, report).map_err(wrong)?.0;
+        } else {
+            check(&file, &mut Libraries::default(), &mut Report::default()).map_err(wrong)?;
+            each_followed(&file, scope, |_, _| {
+                keys += 1;
+                Ok(())
+            })?;
+        }
         let mut reader = file.reader()?;
         reader.item()?;
         feeds.push(Feed::new(
@@ -191,22 +202,21 @@ fn check_overwrite(
     order: &FollowOptions,
     snapshots: Option<(&[Position], u64)>,
 ) -> Result<()> {
-    let mut there = 0;
-    for database in 0..DATABASES {
-        cluster.target.select(database);
-        there += cluster.count()?;
-    }
-    let there = there.saturating_sub(earlier.is_some().into());
+    let scope = Scope::of(order);
+    let there = scope.count(cluster, earlier.is_some())?;
     let ids = |positions: &[Position]| {
         Vec::from_iter(positions.iter().map(|position| position.id.clone()))
     };
     let why = match (earlier, snapshots) {
         _ if there == 0 || order.options.prune => return Ok(()),
+        (None, _) if !scope.is_whole() => {
+            format!("the cluster has {there} of the keys to follow already")
+        }
         (None, _) => format!(
             "--follow needs an empty cluster, but this one has {}",
             counted(there, "keys")
         ),
-        (Some(earlier), _) if earlier.source != order.from.server => {
+        (Some(earlier), _) if earlier.source != order.source() => {
             format!("the cluster has the keys of {}", earlier.source)
         }
         (Some(earlier), Some((positions, keys)))
@@ -219,13 +229,34 @@ fn check_overwrite(
         }
         _ => return Ok(()),
     };
-    Err(failed!("{why}. No key was changed. {OVERWRITE}"))
+    let keys = match scope.is_whole() {
+        true => "all keys of the cluster",
+        false => "those keys",
+    };
+    Err(failed!(
+        "{why}. No key was changed. Add --replace --prune to remove {keys} and load those of the source"
+    ))
+}
+
+/// Passes each followed key of a snapshot to `take`, with the database that it has in the cluster.
+fn each_followed(
+    file: &Opened,
+    scope: &Scope,
+    mut take: impl FnMut(Key, &mut Reader<'_>) -> Result<()>,
+) -> Result<()> {
+    each_key(file, |key, reader| match scope.target_of(key.database) {
+        Some(database) if scope.has_key(key.name.as_deref().unwrap_or_default()) => {
+            take(Key { database, ..key }, reader)
+        }
+        _ => Ok(()),
+    })
 }
 
 /// Writes the keys of the snapshots, and records their expiry times.
 fn copy(
     runtime: &Runtime,
     import: &mut Import,
+    scope: &Scope,
     files: &[Opened],
     mut go_on: impl FnMut() -> Result<()>,
 ) -> Result<Tracker> {
@@ -235,7 +266,7 @@ fn copy(
         Instant::now(),
     );
     for file in files {
-        each_key(file, |key, reader| {
+        each_followed(file, scope, |key, reader| {
             if looked.elapsed() >= POLL {
                 go_on()?;
                 looked = Instant::now();

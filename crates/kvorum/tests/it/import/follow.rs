@@ -38,9 +38,14 @@ pub(super) struct Importer {
 
 impl Importer {
     pub(super) fn start(dir: &TempDir, source_port: u16, nodes: &[Node]) -> Self {
+        Self::start_with(dir, source_port, nodes, "")
+    }
+
+    /// `more` is the end of the URL, and further flags.
+    pub(super) fn start_with(dir: &TempDir, source_port: u16, nodes: &[Node], more: &str) -> Self {
         let cluster = Vec::from_iter(nodes.iter().map(Node::http)).join(",");
         let line = format!(
-            "ctl --cluster {cluster} import --follow --from redis://127.0.0.1:{source_port}"
+            "ctl --cluster {cluster} import --follow --from redis://127.0.0.1:{source_port}{more}"
         );
         Self::spawn(
             line.split(' ').map(str::to_owned).collect(),

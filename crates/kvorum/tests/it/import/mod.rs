@@ -9,6 +9,7 @@ mod documents;
 mod exit_codes;
 mod files;
 mod follow;
+mod follow_some;
 pub(crate) mod journal;
 mod large_values;
 mod modules;
