@@ -3,7 +3,7 @@
 use kvorum_base::ConnId;
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::spec::{Flags, Group};
-use kvorum_kv::{Run, Spec};
+use kvorum_kv::{Keys, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Request, is_before};
 
 use super::{Front, following};
@@ -260,7 +260,9 @@ impl Front {
         let spelled_out = spelled_out.as_ref();
         let spelled_out = spelled_out.map(|(spec, args)| call.with(spec, args));
         let call = spelled_out.as_ref().unwrap_or(call);
-        if self.scripts.has_flushing {
+        if self.scripts.has_flushing
+            && (call.spec.script.is_some() || matches!(call.spec.keys, Keys::Wrapped { .. }))
+        {
             audited::begin_scripts(&mut self.cx, call);
         }
         let (client, spec) = (&mut self.cx.clients[call.request_id.conn], call.spec);

@@ -41,11 +41,12 @@ fn records(log: &str) -> Vec<Value> {
         .collect()
 }
 
-/// Returns each line of the audit log as its user, command, database, names and outcome.
+/// Returns each line of the audit log as its user, command, database, names and outcome. Leaves out that a
+/// new node announces its addresses, which it does at any time.
 fn audited(log: &str) -> Vec<String> {
     let lines = records(log)
         .into_iter()
-        .filter(|line| line["message"] == "audit");
+        .filter(|line| line["message"] == "audit" && line["command"] != "ctl announce");
     let brief = lines.map(|line| {
         let address = line["address"].as_str().expect("an address");
         assert!(
