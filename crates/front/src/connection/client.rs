@@ -65,6 +65,8 @@ pub(crate) struct Client {
     pub(crate) is_internal: bool,
     /// True after READONLY: replicas may answer the client's reads.
     pub(crate) is_readonly: bool,
+    /// The sequence number of the request that follows the client's last CLUSTER NODES.
+    pub(crate) after_map: Option<u32>,
     /// True after KVORUM.ROUTED, by which a tool asks the node to route its requests.
     pub(crate) is_routed: bool,
     /// True if the client's pipeline need only be ordered per key (KVORUM.ORDER). Overrides `pipeline-order`.

@@ -65,6 +65,7 @@ impl Front {
                 cx.clients.reply_ok(request_id, result);
             }
             Is::ClusterSlots | Is::ClusterNodes | Is::ViewRead if mode != PortMode::Redis => {
+                client.after_map = (command == Is::ClusterNodes).then(|| seq.wrapping_add(1));
                 cx.clients.reply(request_id, |replies| {
                     groups.answer(mode, command, args, replies);
                 });

@@ -9,6 +9,7 @@ use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
 use kvorum_kv::NodeCommand::{ClientPause, ClientUnpause};
 use kvorum_kv::limits::VALUE_BYTES_MAX;
+use kvorum_kv::spec::AllKeys;
 use kvorum_kv::{
     CrossSlot, Keys, ListenCommand, NodeCommand, Operation, Poll, Run, SearchCommand, Spec,
     keys_of, slot_of_keys,
@@ -268,6 +269,15 @@ impl Front {
                 .cx
                 .clients
                 .reply(call.request_id, |replies| replies.encoded(reply)),
+            // A node that leads no shard redirects DBSIZE, since its client has an old map, or none. But
+            // `redis-cli --cluster` has just read the map here, and asks even primaries without slots.
+            Admission::Refused(refusal)
+                if call.spec.all_keys == Some(AllKeys::Count)
+                    && self.cx.clients[to.conn].after_map == Some(to.seq)
+                    && refusal.text().starts_with(b"MOVED ") =>
+            {
+                (self.cx.clients).reply(call.request_id, |replies| replies.integer(0));
+            }
             Admission::Refused(refusal) => self.refuse(to, refusal),
             Admission::Later(_, tick) if origin == Origin::Client => {
                 return Err(Cause::Group(tick));

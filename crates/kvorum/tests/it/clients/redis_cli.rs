@@ -7,6 +7,8 @@ use crate::clients::libraries::redis_cli;
 use crate::requests::routers::Router;
 use crate::support::nodes::cluster_of;
 use crate::support::process::{Running, TempDir, wait_for};
+use crate::support::resp::ok;
+use crate::support::retry::eventually;
 
 /// The first lines that it prints before it is ended.
 fn first_lines(port: u16, arguments: &[&str], count: usize) -> Vec<String> {
@@ -110,6 +112,28 @@ fn redis_cli_finds_two_replicas_of_each_primary() {
             lines.iter().all(|line| line.contains("| 2 slaves")),
             "{lines:?}"
         );
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn redis_cli_counts_no_keys_at_nodes_that_lead_no_shard() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
+    assert_eq!(eventually(nodes[0].redis_port(), &["SET", "a", "1"]), ok());
+    for node in &nodes {
+        let address = format!("127.0.0.1:{}", node.port);
+        let said = redis_cli(node.port, &["--cluster", "info", &address]).expect("an answer");
+        let lines = [
+            "1 keys | 16384 slots | 2 slaves",
+            "0 keys | 0 slots | 0 slaves",
+        ];
+        assert_eq!(
+            lines.map(|line| said.matches(line).count()),
+            [1, 2],
+            "{said}"
+        );
+        assert_eq!(redis_cli(node.port, &["-c", "DBSIZE"]).as_deref(), Ok("1"));
     }
 }
 
