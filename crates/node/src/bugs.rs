@@ -116,4 +116,22 @@ kvorum_base::bugs! {
     EVIDENCE_OF_ANY_LIFE = "evidence-of-any-life",
     /// A node suspended for outdated data does not report the groups in which it has voted with that data.
     WRONG_VOTE_UNTOLD = "wrong-vote-untold",
+    /// A node that replaces itself joins with the id of its old directory.
+    REPLACED_KEEPS_ID = "replaced-keeps-id",
+    /// A damaged node replaces itself although one of its groups has no majority without it.
+    REPLACED_WITHOUT_MAJORITY = "replaced-without-majority",
+    /// A damaged node forgets how far its peers have synced their logs.
+    WITNESS_REPLACED = "witness-replaced",
+    /// A new node deletes the files of the node that it replaces as soon as it has joined.
+    OLD_FILES_DROPPED = "old-files-dropped",
+    /// A node that was suspended replaces itself without an operator.
+    SUSPENDED_REPLACED = "suspended-replaced",
+    /// A node moves its files aside before it has stored how to find its cluster.
+    MOVED_WITHOUT_MARKER = "moved-without-marker",
+    /// A node that replaces itself joins any cluster that answers.
+    JOINS_OTHER_CLUSTER = "joins-other-cluster",
+    /// The shard manager removes a displaced node that has missed a forced recovery.
+    EXPELLED_REMOVED = "expelled-removed",
+    /// A node replaces itself however recently it has done so before.
+    REPLACED_IN_LOOP = "replaced-in-loop",
 }

@@ -23,7 +23,7 @@
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |
 //! | `graph_files`, `long_step`, `reload`, `scrub` | work for other threads |
-//! | `config`, `upgrade` | start-up settings; the order to hold an upgrade |
+//! | `config`, `upgrade`, `replacement` | start-up settings; holding an upgrade; giving up an identity |
 //! | `log`, `clock` | the write-ahead log as bytes; the time in it |
 //! | `format`, `status`, `limits`, `background`, `pace`, `bugs` | the foundation |
 
@@ -51,6 +51,7 @@ mod node;
 mod pace;
 mod peers;
 mod reload;
+pub mod replacement;
 pub mod replay;
 mod replica;
 pub mod scrub;

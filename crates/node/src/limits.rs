@@ -356,6 +356,12 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 /// The pause between two passes over a node's files in search of damage, in milliseconds.
 pub const SCRUB_PAUSE_MS: u64 = 30_000;
 
+/// A silent node counts as dead after this many milliseconds, if another node is connected at its address.
+pub(crate) const DISPLACED_DEAD_MS: u64 = 10_000;
+
+/// A directory replaces its node at most once in this many milliseconds, unless an operator orders it.
+pub const REPLACEMENTS_APART_MS: u64 = 24 * 3_600_000;
+
 /// The speed of such a pass. The log's syncs share the disk with it.
 pub(crate) const SCRUB_BYTES_PER_SECOND: u64 = 2 << 20;
 

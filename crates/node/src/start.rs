@@ -74,15 +74,21 @@ impl Node {
         Self::new(store)
     }
 
-    /// Starts a node that has lost acknowledged data. It only ever reports that fact, and serves nothing.
+    /// Starts a node that has lost acknowledged data. It serves nothing, and only reports that fact and how
+    /// far its peers had synced their logs.
     #[must_use]
     pub fn start_lost(config: Config, reason: &str) -> Self {
         // Write nothing: a new log would hide from the next start that the old log was lost.
         let log = Log::closed(config.log.clone());
         let mut env = Env::new(config);
-        let shared = Shared::new(log, &mut env);
+        let mut shared = Shared::new(log, &mut env);
+        shared.peers.witness = Witness::without_log(&env.config);
+        let reason = match &env.config.evidence.suspension {
+            Some(suspension) => format!("{reason}, and {suspension}"),
+            None => reason.to_owned(),
+        };
         let mut store = Store::new(env, shared, Vec::new(), OrderNumber::default(), 0);
-        store.lost = Some(reason.to_owned());
+        store.lost = Some(reason);
         store.shared.peers.is_silenced = true;
         Self::new(store)
     }

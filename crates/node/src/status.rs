@@ -21,6 +21,10 @@ pub struct Status {
     pub uptime_ms: u64,
     /// The reason, if the node has lost acknowledged data and is permanently out of service.
     pub lost: Option<String>,
+    /// True if any replica is suspended for outdated data, or the node was when its log got damaged.
+    pub is_suspended: bool,
+    /// The peers that have yet to show this process a log as long as they once reported.
+    pub unproven: Vec<NodeId>,
     /// True if the node is transferring its leaderships in order to shut down.
     pub stopping: bool,
     /// Whether writes are refused because the log has no room.

@@ -33,7 +33,7 @@ const OF_SPECULATIONS: &[Bug] = &[
 ];
 
 /// The injectable bugs that random runs miss and only hand-written scenarios trigger. They concern batched
-/// reads and writes, pops from empty keys, damaged logs, and the detection of rolled-back disks.
+/// reads and writes, pops from empty keys, damaged logs, rolled-back disks, and the replacement of nodes.
 const STAGED: &[Bug] = &[
     bugs::LATE_READER_JOINS,
     bugs::SHARED_READ_PASSES_LOCK,
@@ -76,6 +76,15 @@ const STAGED: &[Bug] = &[
     bugs::EVIDENCE_NOT_KEPT,
     bugs::EVIDENCE_OF_ANY_LIFE,
     bugs::WRONG_VOTE_UNTOLD,
+    bugs::REPLACED_KEEPS_ID,
+    bugs::REPLACED_WITHOUT_MAJORITY,
+    bugs::WITNESS_REPLACED,
+    bugs::OLD_FILES_DROPPED,
+    bugs::SUSPENDED_REPLACED,
+    bugs::MOVED_WITHOUT_MARKER,
+    bugs::JOINS_OTHER_CLUSTER,
+    bugs::EXPELLED_REMOVED,
+    bugs::REPLACED_IN_LOOP,
 ];
 
 /// Returns all bugs that can be injected into a simulated node.

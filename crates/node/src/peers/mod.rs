@@ -40,6 +40,8 @@ struct Peer {
     /// The highest start count that the peer has reported.
     incarnation: u64,
     lost: bool,
+    /// True if the peer's last report showed a log as long as its watermark, and no suspension.
+    is_proven: bool,
     /// True if a connection to the peer has broken since the last frame arrived from it.
     is_reset: bool,
     /// True if a frame was sent to the peer since the last round of keep-alive frames.
@@ -249,6 +251,25 @@ impl Peers {
         if self.peers.contains_key(&node) {
             self.witness.receive(node, report);
         }
+    }
+
+    /// Compares a peer's report with its watermark. Returns true if the peer seems to have lost data, and
+    /// does not know that yet.
+    pub(crate) fn check_report(&mut self, node: NodeId, report: &SyncReport) -> bool {
+        let is_convicted = self.witness.convicts(node, report);
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.is_proven = !is_convicted && !report.is_suspended;
+        }
+        is_convicted && !report.is_suspended
+    }
+
+    /// Returns the peers that have yet to show this process a log as long as their watermark.
+    pub(crate) fn unproven(&self) -> Vec<NodeId> {
+        let peers = self.peers.iter().filter(|(_, peer)| !peer.is_proven);
+        let nodes = peers.map(|(node, _)| *node);
+        nodes
+            .filter(|node| self.witness.has_watermark_of(*node))
+            .collect()
     }
 
     pub(crate) fn record_frame(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {

@@ -79,6 +79,20 @@ impl Witness {
         witness
     }
 
+    /// Returns the witness of a node whose log is damaged, which only repeats the watermarks that it has
+    /// saved. It is never suspended, since the node must tell its peers of the damage.
+    pub(crate) fn without_log(config: &Config) -> Self {
+        let mut witness = Self::default();
+        if !config.planted.has(bugs::WITNESS_REPLACED) {
+            witness.evidence.watermarks = config.evidence.watermarks.clone();
+        }
+        witness
+    }
+
+    pub(super) fn has_watermark_of(&self, node: NodeId) -> bool {
+        self.evidence.watermarks.contains_key(&node)
+    }
+
     fn watermark_of(&self, node: NodeId) -> Watermark {
         self.evidence
             .watermarks

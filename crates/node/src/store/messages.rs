@@ -77,6 +77,8 @@ impl Store {
             self.shared.out.counters.frames_malformed += 1;
             return;
         }
+        let is_convicted =
+            (header.report).is_some_and(|report| self.shared.peers.check_report(from, &report));
         let report = header.report.filter(|_| self.lost.is_none());
         if report.is_some_and(|report| !self.receive_report(from, &report, &messages)) {
             return;
@@ -86,9 +88,10 @@ impl Store {
         self.shared.peers.record_frame(from, &header, now_tick);
         if self.lost.is_some() {
             // This node has lost its data, so it only replies `Lost`. It does not reply to a frame with
-            // nothing but `Lost`, or two such nodes would answer each other for ever.
+            // nothing but `Lost`, or two such nodes would answer each other for ever. A keep-alive gets a
+            // reply only if its sender must learn of its watermark.
             let says_more = |message: &PeerMessage| !matches!(message, PeerMessage::Lost);
-            if messages.iter().any(says_more) {
+            if messages.iter().any(says_more) || is_convicted && messages.is_empty() {
                 (self.shared.peers).push(from, Link::Urgent, PeerMessage::Lost);
             }
             return;

@@ -7,6 +7,7 @@ use super::Store;
 use crate::effect::{Effect, Level};
 use crate::format::evidence::SyncReport;
 use crate::format::peer::PeerMessage;
+use crate::replacement::CHOOSE_A_SIDE;
 
 impl Store {
     /// Checks a peer's report of how far logs are synced, which reveals a node whose disk has lost data.
@@ -43,7 +44,7 @@ impl Store {
             self.shared.peers.witness.suspend(|| {
                 format!(
                     "it may have acknowledged writes of group {id} that the other replicas lack, since a \
-                     node with an old directory has voted. Choose a side with `kvorum ctl recover`"
+                     node with an old directory has voted. {CHOOSE_A_SIDE}"
                 )
             });
             self.follow_witness();

@@ -28,6 +28,7 @@ mod net;
 mod old_directories;
 mod one_view;
 mod polls;
+mod replacement;
 mod scale;
 mod scenes;
 mod simulation;

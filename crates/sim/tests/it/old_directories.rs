@@ -11,7 +11,7 @@ use kvorum_sim::world::ms;
 use crate::scenes::{ask, options, stage};
 
 /// Counts `b` up, in the shard that node 1 leads while it runs.
-async fn count_up(ring: &Ring, node: u64, times: usize) -> String {
+pub(crate) async fn count_up(ring: &Ring, node: u64, times: usize) -> String {
     let (client, mut count) = (ring.connect(node), String::new());
     for _ in 0..times {
         count = ask(&client, "INCR b").await;
@@ -19,13 +19,13 @@ async fn count_up(ring: &Ring, node: u64, times: usize) -> String {
     count
 }
 
-async fn start(ring: &Ring, nodes: &[u64]) {
+pub(crate) async fn start(ring: &Ring, nodes: &[u64]) {
     nodes.iter().for_each(|node| ring.host(*node).start());
     ring.sent_within(6_000).await;
 }
 
 /// Ends processes after their files of evidence are written.
-async fn stop(ring: &Ring, nodes: &[u64]) {
+pub(crate) async fn stop(ring: &Ring, nodes: &[u64]) {
     ring.sent_within(1_500).await;
     nodes
         .iter()
@@ -33,7 +33,7 @@ async fn stop(ring: &Ring, nodes: &[u64]) {
 }
 
 /// Starts a node that lacks promises, which the checkers see at its first turn.
-async fn start_from(ring: &Ring, node: u64, copy: Option<Directory>) {
+pub(crate) async fn start_from(ring: &Ring, node: u64, copy: Option<Directory>) {
     copy.into_iter()
         .for_each(|copy| ring.host(node).put_back(copy));
     ring.host(node).start();
@@ -173,7 +173,7 @@ fn a_restore_of_all_directories_accuses_nobody() {
 }
 
 /// Nodes 2 and 3 commit 30 writes. Then 2 is put back, and goes on with node 1 for so many other writes.
-async fn go_on_without_the_witness(ring: &Ring, writes: usize) {
+pub(crate) async fn go_on_without_the_witness(ring: &Ring, writes: usize) {
     let copy = ring.host(2).copy_directory();
     stop(ring, &[1]).await;
     ring.sent_within(3_000).await;

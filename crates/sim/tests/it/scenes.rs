@@ -29,15 +29,22 @@ pub(crate) fn options(nodes: usize) -> Options {
 pub(crate) fn stage(
     nodes: usize,
     bug: Bug,
+    outcomes: [&str; 2],
+    scene: impl AsyncFn(&Ring) -> String,
+) {
+    stage_with(options(nodes), bug, outcomes, scene);
+}
+
+#[track_caller]
+pub(crate) fn stage_with(
+    options: Options,
+    bug: Bug,
     [right, wrong]: [&str; 2],
     scene: impl AsyncFn(&Ring) -> String,
 ) {
-    assert_eq!(Ring::run(options(nodes), &scene), right);
+    assert_eq!(Ring::run(options.clone(), &scene), right);
     let planted = Planted::with(bug);
-    let with_bug = Options {
-        planted,
-        ..options(nodes)
-    };
+    let with_bug = Options { planted, ..options };
     assert_eq!(Ring::run(with_bug, scene), wrong, "with {}", bug.name());
 }
 

@@ -25,6 +25,7 @@ use crate::limits::{
     HAND_OVER_DOUBLINGS_MAX, HAND_OVER_ELECTIONS, MANAGER_CHECK_TICKS, PLAN_COMMANDS_MAX,
     PLAN_PAUSE_TICKS_MAX,
 };
+use crate::replacement::at_address_of;
 use crate::shared::Shared;
 
 #[derive(Debug, Default)]
@@ -103,6 +104,7 @@ impl Planner {
         commands.extend(next_commands(cluster, &reported));
         self.delay_retirements(&mut commands, now, env.config.retirement_delay_ticks);
         let is_idle = commands.is_empty();
+        commands.retain(|command| !fills_successor_early(cluster, command));
         self.wait = is_idle.then(|| wait_for_room(cluster, &reported)).flatten();
         // A node with a saturated CPU misses ticks, so the balancer uses the monotonic clock.
         let (balancer, now_ms) = (&mut self.balancer, env.now_us / 1000);
@@ -183,6 +185,21 @@ impl Planner {
         }
         now >= self.not_before_tick
     }
+}
+
+/// Returns whether a command moves a working replica to a node that is about to get those of a displaced one.
+fn fills_successor_early(cluster: &State, command: &Command) -> bool {
+    let Command::ChangeReplicas {
+        group,
+        add: Some(to),
+        remove: Some(replica),
+        ..
+    } = command
+    else {
+        return false;
+    };
+    let from = cluster.shards()[group].replicas[replica].node;
+    cluster.nodes()[&from].is_in() && at_address_of(cluster, *to).any(|(_, other)| other.is_in())
 }
 
 /// Returns the slots that hold a key range. Includes individually placed slots, which may once have held one.

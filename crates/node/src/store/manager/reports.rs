@@ -16,8 +16,9 @@ use kvorum_manager::{
 
 use crate::env::Env;
 use crate::format::manager::{Led, ManagerMessage, Report};
-use crate::limits::{HEAVY_SLOTS_MAX, LARGE_SLOTS_MAX, REPORT_TICKS};
+use crate::limits::{DISPLACED_DEAD_MS, HEAVY_SLOTS_MAX, LARGE_SLOTS_MAX, REPORT_TICKS};
 use crate::peers::Peers;
+use crate::replacement::{at_address_of, may_remove};
 use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::store::replicas::Replicas;
@@ -181,8 +182,8 @@ impl Reports {
         reported
     }
 
-    /// Returns commands that declare nodes dead, alive or damaged. `since` is the tick at which this node
-    /// became the shard manager's primary.
+    /// Returns commands that declare nodes dead, alive or damaged, and that remove displaced ones. `since`
+    /// is the tick at which this node became the shard manager's primary.
     pub(super) fn health_commands(
         &self,
         cluster: &State,
@@ -199,14 +200,27 @@ impl Reports {
                 continue;
             }
             let silent = peers.silent_ticks(node, now).min(now - since);
+            // The operator who drains a node also removes it.
+            let is_displaced = silent >= 2 * REPORT_TICKS
+                && !known.draining
+                && has_successor(cluster, node, env, peers);
+            let dead_ticks = match is_displaced {
+                true => (config.node_dead_ticks).min(DISPLACED_DEAD_MS / config.tick_ms),
+                false => config.node_dead_ticks,
+            };
             match known.health {
                 Health::Dead if silent < 2 * REPORT_TICKS && now - since >= 2 * REPORT_TICKS => {
                     commands.push(Command::ReportAlive { node, directory });
                 }
-                Health::Alive if silent >= config.node_dead_ticks => {
-                    let mut witnesses = self.witnesses(node, env);
+                Health::Alive if silent >= dead_ticks => {
+                    let mut witnesses = self.witnesses(node, dead_ticks, env);
                     witnesses.extend(speaks_for(cluster, node, since, env, peers));
                     commands.push(Command::ReportDead { node, witnesses });
+                }
+                Health::Dead | Health::Damaged
+                    if is_displaced && may_remove(cluster, node, config.planted) =>
+                {
+                    commands.push(Command::RemoveNode { node });
                 }
                 _ => {}
             }
@@ -215,8 +229,8 @@ impl Reports {
     }
 
     /// Returns the shard primaries that can confirm node `silent` dead, having long heard nothing from it.
-    fn witnesses(&self, silent: NodeId, env: &Env) -> Vec<Witness> {
-        let dead_ms = env.config.node_dead_ticks * env.config.tick_ms;
+    fn witnesses(&self, silent: NodeId, dead_ticks: u64, env: &Env) -> Vec<Witness> {
+        let dead_ms = dead_ticks * env.config.tick_ms;
         let mut witnesses = Vec::new();
         for (node, (report, tick)) in &self.by_node {
             let misses = report.silent.iter().any(|(other, ms)| {
@@ -233,6 +247,15 @@ impl Reports {
         }
         witnesses
     }
+}
+
+/// Returns whether another node that works is connected at the peer address of `node`.
+fn has_successor(cluster: &State, node: NodeId, env: &Env, peers: &Peers) -> bool {
+    at_address_of(cluster, node).any(|(id, other)| {
+        let is_heard =
+            peers.is_connected(id) && peers.silent_ticks(id, env.now_tick) < 2 * REPORT_TICKS;
+        other.health == Health::Alive && (id == env.config.node || is_heard)
+    })
 }
 
 /// Confirms that node `silent` is dead on behalf of those of its groups in which most voters are silent. Such
