@@ -45,8 +45,8 @@ enum Command {
     Up(up::Options),
     /// Run one node
     #[command(
-        long_about = "Run one node.\n\nA node with an empty directory waits for `kvorum ctl init`. \
-             You can also give each setting in the environment variable shown, or in the \
+        long_about = "Run one node.\n\nA node with an empty directory joins through --join, or waits for \
+             `kvorum ctl init`. You can also give each setting in the environment variable shown, or in the \
              configuration file under the name of the flag without its leading dashes."
     )]
     Node(Box<NodeOptions>),

@@ -191,6 +191,13 @@ impl Options {
         arguments
     }
 
+    fn join_of(&self, number: u16) -> Option<String> {
+        let others = (1..=self.nodes).filter(|other| *other != number);
+        let http =
+            others.map(|other| format!("127.0.0.1:{}", self.port + other + HTTP_PORT_OFFSET));
+        (self.nodes > 1).then(|| format!("--join={}", Vec::from_iter(http).join(",")))
+    }
+
     fn shape(&self) -> Shape {
         shape(self.shards, self.replicas, self.nodes)
     }
@@ -217,6 +224,8 @@ struct Node {
     port: u16,
     dir: PathBuf,
     more_arguments: Vec<String>,
+    /// The flag with which the node joins the others if its directory is lost.
+    join: Option<String>,
     child: Option<Child>,
     restart_at: Option<Instant>,
 }
@@ -287,7 +296,8 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
         let Some(manifest) = manifest else { continue };
         is_made = true;
         let made_with = manifest.plan.members.len();
-        if made_with != usize::from(options.nodes) {
+        // The plan of a node that has replaced another also lists the nodes that joined later.
+        if manifest.node == u64::from(number) && made_with != usize::from(options.nodes) {
             return Err(format!(
                 "{} holds a cluster of {}: start it with --nodes {made_with}",
                 options.dir.display(),
@@ -373,6 +383,7 @@ impl Cluster {
                 port: options.port + number,
                 dir: node_dir(&options.dir, number),
                 more_arguments: options.arguments_of(number),
+                join: options.join_of(number),
                 child: None,
                 restart_at: None,
             })
@@ -500,9 +511,13 @@ impl Cluster {
         let start_commands = self.start_commands();
         let node = &mut self.nodes[place];
         let log = format!("node-{}.log", node.number);
+        // The nodes of a new cluster would only ask each other in vain.
+        let mut arguments = node.arguments();
+        let is_new = founding.is_some_and(|founding| founding.is_first);
+        arguments.retain(|word| !is_new || Some(word) != node.join.as_ref());
         let child = process_of(&self.program, &self.options, &log)?
             .env(START_COMMANDS, start_commands)
-            .args(node.arguments())
+            .args(arguments)
             .envs(founding.map(|founding| ("KVORUM_SECRET_FILE", &founding.file)))
             .arg("--stop-with-stdin")
             .spawn()
@@ -688,7 +703,7 @@ impl Node {
             format!("127.0.0.1:{}", self.port),
         );
         let own = ["node", "--dir", &dir, "--listen", &listen].map(str::to_owned);
-        [&own[..], &self.more_arguments].concat()
+        [&own[..], self.join.as_slice(), &self.more_arguments].concat()
     }
 
     /// Returns the exit status if the process has ended, but only once.

@@ -2,8 +2,8 @@
 //!
 //! An identity is made once, by `kvorum ctl init`, and is never given to another directory: a node that
 //! came back with an empty memory would vote again in terms it has voted in. So a directory without a
-//! manifest is always a new node, and one that has lost other things beside an intact manifest is
-//! reported, not repaired.
+//! manifest is always a new node, and one that has lost its log beside an intact manifest gives up
+//! its identity (`crates/node/src/replacement.rs`).
 //!
 //! The file is text, for people to read in an emergency:
 //!
@@ -35,6 +35,7 @@ use kvorum_node::{GroupSpec, LEVEL_FIRST, LEVEL_FLOOR, LEVEL_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
+use crate::control::membership::marker::MARKER_FILE;
 use crate::disk::replace_file;
 use kvorum_secret::{Secret, from_hex, random, random_id, to_hex};
 
@@ -543,8 +544,8 @@ impl Manifest {
 
     fn parse(text: &[u8]) -> Result<Self, String> {
         let damaged = "the file is damaged: do not edit or remove it. If this node is one of \
-             several, move the whole directory aside and replace the node. If this is the only \
-             node, restore the directory from a backup";
+             several, move the whole directory aside, keep it, and start the node with --join. If \
+             this is the only node, restore a backup";
         let (title, rest) = split_line(text).ok_or(damaged)?;
         let format: u32 = title
             .strip_prefix(TITLE)
@@ -585,8 +586,12 @@ fn split_line(text: &[u8]) -> Option<(&str, &[u8])> {
     Some((std::str::from_utf8(&text[..end]).ok()?, &text[end + 1..]))
 }
 
-/// Checks that a directory without a manifest holds no log and no snapshots.
+/// Checks that a directory without a manifest holds no log and no snapshots, unless a replacement is about
+/// to move them aside.
 fn no_data(dir: &Path) -> Result<(), String> {
+    if dir.join(MARKER_FILE).exists() {
+        return Ok(());
+    }
     let entries = std::fs::read_dir(dir)
         .map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
     for entry in entries.flatten() {
@@ -597,8 +602,8 @@ fn no_data(dir: &Path) -> Result<(), String> {
         {
             return Err(format!(
                 "{} holds a node's data but no {MANIFEST_FILE}, so the node has lost its identity. \
-                 Move the directory aside and replace the node. If the node was the whole cluster, \
-                 restore the directory from a backup",
+                 Move the directory aside, keep it, and start the node with --join. If the node was \
+                 the whole cluster, restore a backup",
                 dir.display()
             ));
         }

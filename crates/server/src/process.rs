@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use kvorum_base::{NodeId, containment};
 use kvorum_front::SentinelConfig;
 use kvorum_node::Node;
+use kvorum_secret::Secret;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
@@ -28,10 +29,11 @@ use crate::control::backups::{self, Backups};
 use crate::control::http::jobs::ReadJobs;
 use crate::control::journal::{self, Journal};
 use crate::control::membership::copies::check_not_stale;
-use crate::control::membership::{floor, join};
+use crate::control::membership::marker::Record;
+use crate::control::membership::{floor, join, replace};
 use crate::control::standby::{self, Standby};
 use crate::control::status::NodeStatus;
-use crate::control::{ControlState, http};
+use crate::control::{ControlState, http, lock};
 use crate::crashes::notes;
 use crate::credentials;
 use crate::disk::bulk::SNAPSHOT_DIR;
@@ -142,11 +144,15 @@ pub(crate) fn refuse(text: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, String> {
+fn start(mut settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, String> {
     install_tls(&settings.tls)?;
     let _lock = DirectoryLock::take(&settings.dir)?;
     let ports = Ports::bind(&settings)?;
     let http_port = bind(settings.http, "http")?;
+    let replacing = Record::resume(&settings.dir)?;
+    if let Some(record) = &replacing {
+        settings.secret = Secret::from_hex(&record.secret);
+    }
     let manifest = Manifest::load(&settings.dir)?;
     check_secret(&settings, manifest.as_ref())?;
     protection::close_directory(&settings.dir)?;
@@ -162,28 +168,17 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
             join::check_cluster(&settings, manifest)?;
             floor::check_directory(&settings, manifest)?;
         }
+        None if replacing.is_some() => {}
         None => warn_of_foreign_files(&settings.dir),
     }
     let clients_max = raise_descriptors(settings.max_clients);
 
     let (shared, starts) = ControlState::new(settings, manifest.clone());
+    lock(&shared.replacement).joining = replacing;
     shared.load_moved()?;
     http::start(shared.clone(), http_port, logs.clone(), jobs)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
-    if manifest.is_none() && !shared.settings.join.is_empty() {
-        shared.join(&shared.settings.join)?;
-    } else if let Some(manifest) = manifest
-        .as_ref()
-        .filter(|manifest| shared.was_taken_in(manifest))
-    {
-        shared.finish_joining(manifest.plan.cluster)?;
-    } else if manifest
-        .as_ref()
-        .is_none_or(|manifest| manifest.state == State::Prepared)
-    {
-        let (dir, http) = (shared.dir.display(), shared.settings.http);
-        tracing::info!("{dir} is a new node: waiting for `kvorum ctl init --nodes {http},...`");
-    }
+    seek_cluster(&shared, manifest.as_ref())?;
     // Wait until this node is a member of a cluster. `shared` holds the sender, so the channel stays open.
     let member = starts
         .recv()
@@ -193,12 +188,35 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
     }
     protection::record_password(&shared.settings);
+    shared.watch_for_damage(&member)?;
     backups::start(&shared)?;
     journal::start(&shared)?;
     standby::start(&shared)?;
     let end = run_event_loop(&shared, &member, ports, clients_max, access);
     notes::remove(&shared.dir);
+    if end == Ok(End::Shutdown) && shared.starts_anew() {
+        logs.flush();
+        return Err(replace::start_anew());
+    }
     end
+}
+
+/// Joins a cluster, finishes an interrupted join, or says what a new node waits for.
+fn seek_cluster(shared: &ControlState, manifest: Option<&Manifest>) -> Result<(), String> {
+    let dir = shared.dir.display();
+    match manifest {
+        None if shared.joins() => shared.join()?,
+        None => tracing::info!("{dir} is a new node: {}", join::NEW_NODE),
+        Some(manifest) if shared.was_taken_in(manifest) => {
+            shared.finish_joining(manifest.plan.cluster)?;
+        }
+        Some(manifest) if manifest.state == State::Prepared => {
+            tracing::info!("{dir} is a new node: run the same `kvorum ctl init` again");
+        }
+        Some(_) => {}
+    }
+    // A replacement ends with the new node's manifest.
+    Record::resume(&shared.dir).map(drop)
 }
 
 /// The event loop's sockets, bound but not yet listening.

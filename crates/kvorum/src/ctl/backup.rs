@@ -18,7 +18,7 @@ use kvorum_transfer::journal::{self, Span};
 use kvorum_transfer::units::{amount, now_ms, time};
 use serde_json::json;
 
-use super::headline::facts;
+use super::survey::facts;
 use super::transfer::connector_of;
 use crate::login::LoginFlags;
 

@@ -10,9 +10,8 @@ use kvorum_server::control::discovery::ports::{STATUS_PATH, http_address};
 use kvorum_server::control::status::ProcessStatus;
 
 use super::cluster::print_json;
-use super::headline::facts;
 use super::hosts;
-use super::survey::Survey;
+use super::survey::{Survey, facts};
 
 /// How long replicas may take to apply the entries that were committed at the first poll.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);

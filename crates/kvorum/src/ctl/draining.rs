@@ -7,8 +7,7 @@ use kvorum_base::words::counted;
 use kvorum_server::control::health::named;
 
 use super::MANAGER;
-use super::headline::facts;
-use super::survey::Survey;
+use super::survey::{Survey, facts};
 
 const PAUSE: Duration = Duration::from_millis(500);
 

@@ -3,29 +3,13 @@
 use kvorum_base::words::counted;
 use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::Facts;
-use kvorum_server::control::overview::RouterView;
+use kvorum_server::control::membership::join::{CANNOT_JOIN, NEW_NODE};
 use kvorum_server::control::status::last_contact;
 
 use super::survey::{Group, Survey};
 
 /// A recovery loses data, so it is suggested only when a majority has been silent for this many seconds.
 const LOST_S: u64 = 10;
-
-pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
-    let members = survey.members.iter().map(|(node, member)| {
-        let error = member.error.as_deref().unwrap_or_default();
-        (*node, member.status.as_ref().ok_or(error))
-    });
-    let copies = survey.outsiders.iter().filter(|other| survey.is_own(other));
-    Facts {
-        now_ms: kvorum_transfer::units::now_ms() as u64,
-        layout: survey.layout.as_ref(),
-        members: members.collect(),
-        running_twice: copies.filter_map(|other| other.node).collect(),
-        routers,
-        ..Facts::default()
-    }
-}
 
 /// Returns the headline of `kvorum ctl status`, and the lines of advice below it.
 pub(super) fn lines(survey: &Survey, facts: &Facts<'_>) -> Vec<String> {
@@ -51,7 +35,13 @@ pub(super) fn lines(survey: &Survey, facts: &Facts<'_>) -> Vec<String> {
 fn headline(survey: &Survey, facts: &Facts<'_>) -> String {
     let is_new = survey.cluster.is_none() && survey.all().any(|answer| answer.status.is_some());
     if is_new {
-        return "no cluster yet: make one with `kvorum ctl init`".to_owned();
+        let mut reasons = survey
+            .all()
+            .flat_map(|answer| answer.status.as_ref()?.reason.as_ref());
+        return match reasons.find(|reason| reason.starts_with(CANNOT_JOIN)) {
+            Some(reason) => format!("no cluster answers: {reason}"),
+            None => format!("no cluster yet: {NEW_NODE}"),
+        };
     }
     let (Some(cluster), Some(_)) = (&survey.cluster, survey.running().next()) else {
         let stopped = "the cluster is stopped, or runs elsewhere (--cluster)";
@@ -108,6 +98,8 @@ fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let is_lost =
         |node| is_damaged(node) || (is_away(node) && survey.silent_s(node) >= Some(LOST_S));
     facts.without_majority(is_away)?;
+    // If no node can come back, the steps of the faults name the recovery or the restore.
+    facts.members.keys().find(|node| facts.may_return(**node))?;
     let start =
         "Start the nodes that are down: a shard serves only while most of its replicas run.";
     Some(match facts.without_majority(is_lost) {
@@ -155,7 +147,7 @@ fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
 mod tests {
     use serde_json::{Value, from_value, json};
 
-    use super::super::survey::Answer;
+    use super::super::survey::{Answer, facts};
     use super::*;
 
     /// Returns the headline for three nodes with one shard. Each node has a healthy status without a level,

@@ -10,8 +10,7 @@ use kvorum_server::control::health::named;
 
 use super::MANAGER;
 use super::cluster::{Access, print_json, submit};
-use super::headline::facts;
-use super::survey::Survey;
+use super::survey::{Survey, facts};
 
 /// Most hosts that an error lists.
 const LISTED_MAX: usize = 20;

@@ -127,6 +127,14 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
             "{first} and {other} belong to different clusters: nothing was changed"
         ));
     }
+    let is_started = |state: &InitState| state.state == "started";
+    let stands_in = |state: &InitState| takes_a_place(plan, state);
+    if states.iter().any(is_started)
+        && states.iter().any(stands_in)
+        && (states.iter()).all(|state| is_started(state) || stands_in(state))
+    {
+        return Ok(Decision::Done(plan.clone()));
+    }
     for state in states {
         node_of(plan, state)?;
     }
@@ -146,7 +154,7 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
     match lost {
         Some((lost, _)) if states.iter().any(|state| state.state == "started") => Err(format!(
             "cluster {} has started, and {lost} has lost its directory: it cannot become the same node \
-             again. Restore the directory, or replace the node",
+             again. Mount the directory, or start that node with --join",
             plan.cluster_name()
         )),
         None if states.iter().all(|state| state.state == "started") => {
@@ -154,6 +162,15 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
         }
         _ => Ok(Decision::GoOn(plan.clone())),
     }
+}
+
+/// Returns true if a node has joined at the address of an earlier member of the cluster, or is about to.
+fn takes_a_place(plan: &Plan, state: &InitState) -> bool {
+    let mut members = state.plan.as_ref().unwrap_or(plan).members.iter();
+    members.any(|member| {
+        member.addresses.all() == state.addresses.all()
+            && state.node.map_or(state.joins, |own| member.node < own)
+    })
 }
 
 /// Finds a node's id in the new cluster's `plan` by its addresses; fails unless exactly one member has them.
@@ -258,6 +275,7 @@ mod tests {
             state: state.to_owned(),
             addresses,
             has_secret: false,
+            joins: false,
             node,
             plan: plan.cloned(),
         }
@@ -339,6 +357,9 @@ mod tests {
                 .expect_err("refused")
                 .contains("lost its directory")
         );
+        let mut joining = lost;
+        joining[1].joins = true;
+        assert_matches!(decide(&nodes(2), &joining, SHAPE), Ok(Decision::Done(_)));
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod paused;
 pub(crate) mod ranges;
 mod readdress;
 mod recover;
+mod replace;
 mod restore;
 mod secret;
 mod standby;

@@ -1,4 +1,4 @@
-//! `kvorum ctl nodes`: list, drain and remove nodes, and ask whether one can stop.
+//! `kvorum ctl nodes`: list, drain, replace and remove nodes, and ask whether one can stop.
 
 use clap::{Args, Subcommand};
 use kvorum_base::words::counted;
@@ -6,7 +6,7 @@ use kvorum_server::control::cluster::OperatorCommand;
 
 use super::cluster::{Access, give, print_json};
 use super::survey::Survey;
-use super::{can_stop, draining, hosts};
+use super::{can_stop, draining, hosts, replace};
 
 #[derive(Subcommand)]
 pub(super) enum Nodes {
@@ -25,6 +25,14 @@ pub(super) enum Nodes {
     },
     /// Allow replicas on a drained node or host again
     Undrain(Target),
+    /// Make a damaged node that waits for an operator move its files aside, and join as a new node
+    Replace {
+        /// Number of the node
+        node: u64,
+        /// Go on even if the node may have acknowledged writes that the other nodes lack
+        #[arg(long)]
+        i_accept_loss: bool,
+    },
     /// Remove a drained, dead or damaged node that has no replicas left
     Remove {
         /// Number of the node
@@ -64,6 +72,10 @@ pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<
             }
         }
         Nodes::Undrain(ref target) => set_draining(&poll()?.0, target, false, access),
+        Nodes::Replace {
+            node,
+            i_accept_loss,
+        } => replace::run(&poll()?.0, node, i_accept_loss, access),
         Nodes::Remove { node } => {
             let (survey, entrances) = poll()?;
             remove(&survey, entrances, node, access)

@@ -328,11 +328,15 @@ fn print(group: &Group) {
 /// Chooses the replicas to recover from, or fails with the reason why nothing is done.
 fn choose<'a>(lost: &'a [Group], options: &Options) -> Result<Choice<'a>, String> {
     let Some(node) = options.from_node else {
-        let best = lost.iter().find_map(Group::best);
-        let best = best.map_or_else(|| "N".to_owned(), |best| best.node.to_string());
-        return Err(format!(
-            "nothing was done. Choose the node to recover from: --from-node {best}"
-        ));
+        return Err(match lost.iter().find_map(Group::best) {
+            Some(Left { node, .. }) => {
+                format!("nothing was done. Choose the node to recover from: --from-node {node}")
+            }
+            None => "nothing was done. No node that answers has a replica to recover from. If no other node \
+                 can start, keep all directories, and restore a backup into a new cluster with \
+                 `kvorum ctl restore`"
+                .to_owned(),
+        });
     };
     let (here, others): (Vec<_>, Vec<_>) = lost.iter().partition(|group| group.on(node).is_some());
     if let Some(manager) = others.iter().find(|group| group.number == MANAGER) {

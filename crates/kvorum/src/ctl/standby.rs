@@ -15,7 +15,7 @@ use kvorum_transfer::backup::time_of;
 use kvorum_transfer::standby::{self, Options, Ordered, Promoted, Promotion};
 use serde_json::json;
 
-use super::headline::facts;
+use super::survey::facts;
 use super::transfer::connector_of;
 use crate::login::LoginFlags;
 

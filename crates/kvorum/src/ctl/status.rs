@@ -11,7 +11,7 @@ use kvorum_server::control::overview::{Overview, RouterView};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 
 use super::cluster::print_json;
-use super::survey::{Survey, at_once};
+use super::survey::{Survey, at_once, facts};
 use super::{headline, summary};
 
 /// The pause between two polls of a node whose replicas have not caught up with their primaries.
@@ -87,7 +87,7 @@ pub(super) fn check(named: &[String], prepared: Result<(), String>) -> i32 {
 
 /// Returns the health facts, after giving lagging replicas up to `LAG_MAX` to catch up.
 fn facts_with_lag<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
-    let facts = headline::facts(survey, routers);
+    let facts = facts(survey, routers);
     let (began, mut due) = (Instant::now(), facts.milestones());
     while !due.nodes().is_empty() && began.elapsed() < LAG_MAX {
         std::thread::sleep(PAUSE);

@@ -3,6 +3,7 @@
 use kvorum_base::words::counted;
 use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::SILENT_MS;
+use kvorum_server::control::membership::join::CANNOT_JOIN;
 use kvorum_server::control::status::catch_up::{describe, progress};
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
 pub(super) use kvorum_transfer::units::{amount, time};
@@ -35,7 +36,10 @@ pub(super) fn print(survey: &Survey) {
         println!("  {line}");
     }
     let survival = survey.layout.as_ref().and_then(survival_note);
-    for line in damage_notes(survey).chain(survival) {
+    for line in damage_notes(survey)
+        .chain(replacement_notes(survey))
+        .chain(survival)
+    {
         println!("  {line}");
     }
 }
@@ -83,6 +87,17 @@ fn damage_notes(survey: &Survey) -> impl Iterator<Item = String> {
         );
         Some(format!(
             "Note: check the disk of node {node}, which has found {files}. The last: {last}."
+        ))
+    })
+}
+
+/// Names the nodes that have taken the place of a damaged or emptied one.
+fn replacement_notes(survey: &Survey) -> impl Iterator<Item = String> {
+    survey.statuses().filter_map(|status| {
+        let old = status.replaced.as_ref()?;
+        Some(format!(
+            "Note: check the disk of node {}, which has replaced node {}: {}.",
+            status.node, old.node, old.reason
         ))
     })
 }
@@ -201,6 +216,10 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
     )
 }
 
+fn is_joining(process: &ProcessStatus) -> bool {
+    (process.reason.as_ref()).is_some_and(|reason| reason.starts_with(CANNOT_JOIN))
+}
+
 /// Formats the status line for an address that the user gave, but at which no cluster member runs.
 pub(super) fn outsider_line(survey: &Survey, outsider: &Answer) -> String {
     let Some(status) = &outsider.status else {
@@ -214,6 +233,9 @@ pub(super) fn outsider_line(survey: &Survey, outsider: &Answer) -> String {
             format!("is a second process of node {node}. Stop the one whose directory is a copy.")
         }
         (Some(_), Some(node)) => format!("was node {node}, which is removed. Stop it."),
+        (None, _) if survey.cluster.is_some() && !is_joining(status) => {
+            "has an empty directory. To add it to this cluster, start it with --join.".to_owned()
+        }
         _ => format!(
             "not ready: {}",
             status.reason.as_deref().unwrap_or_default()

@@ -18,6 +18,8 @@ use crate::directory::newest_secrets;
 pub(super) struct FoundingSecret {
     pub(super) secret: Secret,
     pub(super) file: PathBuf,
+    /// True if no node is a member yet.
+    pub(super) is_first: bool,
 }
 
 impl FoundingSecret {
@@ -26,7 +28,8 @@ impl FoundingSecret {
     pub(super) fn write(options: &Options, nodes: &[PathBuf]) -> Result<Option<Self>, String> {
         let earlier = newest_secrets(nodes.iter().map(|node| &**node)).ok();
         let state = |node: &PathBuf| Some(Manifest::load(node).ok()??.state);
-        if nodes.iter().all(|node| state(node) == Some(State::Started)) {
+        let is_member = |node: &PathBuf| state(node) == Some(State::Started);
+        if nodes.iter().all(is_member) {
             earlier.into_iter().for_each(credentials::set_secrets);
             return Ok(None);
         }
@@ -40,7 +43,11 @@ impl FoundingSecret {
         replace_file(&file, secret.to_hex().as_bytes())
             .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
         credentials::set_secrets(Secrets::new(secret.clone(), None));
-        Ok(Some(Self { secret, file }))
+        Ok(Some(Self {
+            secret,
+            file,
+            is_first: !nodes.iter().any(is_member),
+        }))
     }
 }
 

@@ -4,6 +4,8 @@
 //! never serves, and is not waited for. A node that joined later is not started here, and matters only if a
 //! shard has no primary without it. Nor is a loading replica waited for while its shard has a primary.
 
+use kvorum_server::control::overview::EMPTIED;
+
 use crate::ctl::MANAGER;
 use crate::ctl::survey::Survey;
 
@@ -19,6 +21,7 @@ pub(crate) struct Ready {
 pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     let survey = Survey::take(own);
     let later = survey.members.range(own.len() as u64 + 1..);
+    let later = later.filter(|(_, member)| !own.contains(&member.http));
     let absent = later.filter(|(_, member)| member.status.is_none());
     let absent: Vec<String> = absent
         .map(|(node, _)| {
@@ -32,7 +35,11 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
         ));
     }
     let mut notes = Vec::new();
-    for node in 1..=own.len() as u64 {
+    for (number, http) in (1..).zip(own) {
+        // A node that has replaced another has a higher id.
+        let here = (survey.members.iter()).filter(|(_, member)| member.http == *http);
+        let running = here.max_by_key(|(_, member)| member.status.is_some());
+        let node = running.map_or(number, |(node, _)| *node);
         notes.extend(
             note_on(&survey, node)
                 .map_err(|reason| waiting(format!("node {node} is not ready: {reason}")))?,
@@ -61,6 +68,11 @@ fn note_on(survey: &Survey, node: u64) -> Result<Option<String>, String> {
     let Some(member) = survey.member(node) else {
         return Ok(Some(format!("node {node} was removed from the cluster")));
     };
+    if member.error.as_deref() == Some(EMPTIED) {
+        return Ok(Some(format!(
+            "node {node} has lost its directory, and joins as a new node"
+        )));
+    }
     let Some(status) = &member.status else {
         return Err(member.error.clone().unwrap_or_default());
     };

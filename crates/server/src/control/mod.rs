@@ -46,6 +46,7 @@ use crate::secrets::Secrets;
 use http::api;
 use http::blocking::Permits;
 use membership::remembered::Memory;
+use membership::replace::Replacement;
 use overview::poller::Poller;
 use overview::timeline;
 use overview::traffic::{History, LastTraffic};
@@ -77,6 +78,11 @@ pub struct ControlState {
     moved: Mutex<Moved>,
     /// The message for the operator, once this node has learned that it was removed.
     removal: OnceLock<String>,
+    pub(crate) replacement: Mutex<Replacement>,
+    /// Held while the marker of a replacement is stored.
+    replacing: Mutex<()>,
+    /// Why this new node has not joined yet, unless all nodes that it asks are new too.
+    join_failure: Mutex<Option<String>>,
     /// Why the last scheduled backup of this node has failed, if it has.
     backup_failure: Mutex<Option<backups::Failure>>,
     producer: Option<Arc<kvorum_transfer::journal::Producer>>,
@@ -154,6 +160,9 @@ impl ControlState {
             memory: OnceLock::new(),
             moved: Mutex::default(),
             removal: OnceLock::new(),
+            replacement: Mutex::default(),
+            replacing: Mutex::default(),
+            join_failure: Mutex::default(),
             backup_failure: Mutex::default(),
             history: Mutex::default(),
             traffic: tokio::sync::Mutex::default(),
@@ -179,6 +188,7 @@ impl ControlState {
     /// Publishes the event loop's status.
     pub fn publish(&self, mut status: NodeStatus, cluster: Option<&Arc<kvorum_manager::State>>) {
         lock(&self.vitals).add_to(&mut status);
+        lock(&self.replacement).add_to(&mut status);
         if let (Some(memory), Some(cluster)) = (self.memory.get(), cluster) {
             memory.keep(cluster);
         }

@@ -155,15 +155,11 @@ pub(super) fn is_unneeded(newest: &Result<Loaded, String>, older: u64) -> bool {
 fn lost(settings: &Settings, config: Config, damage: &str) -> Started {
     tracing::error!(
         "the log in {} is damaged: {damage}. This node may have lost votes and writes that it \
-         acknowledged, so it must not rejoin under its identity. If other nodes have replicas, \
-         move the whole directory aside and replace this node. If this node is the whole cluster, \
-         restore the directory from a backup",
+         acknowledged, so it must not rejoin under its identity. Keep its files: it replaces itself \
+         once the other nodes can do without them. See `kvorum ctl status`",
         settings.dir.display()
     );
-    let reason = format!(
-        "its log is damaged ({damage}), and acknowledged writes may be lost: move the node's \
-         directory aside and replace the node"
-    );
+    let reason = format!("its log is damaged ({damage})");
     Started {
         node: Node::start_lost(config, &reason),
         effects: Vec::new(),

@@ -156,6 +156,11 @@ const GAUGES: &[Figure<NodeStatus>] = &[
         |node| flag(node.lost.is_some()),
     ),
     (
+        "kvorum_replaced",
+        "1 if this node has taken the place of a damaged or emptied one in the last day.",
+        |node| flag(node.replaced.is_some()),
+    ),
+    (
         "kvorum_disk_full",
         "1 while writes are refused because the disk is full.",
         |node| flag(node.disk_full),

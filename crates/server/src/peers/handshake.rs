@@ -201,8 +201,7 @@ impl Claim {
             Dialer::Removed => (REFUSED_NODE, "it was removed from this cluster. Stop it."),
             _ if *to != identity.node => {
                 let text = format!(
-                    "Refused a link to node {to}: node {} has its address now. If node {to} is gone for \
-                     good, drain and remove it with `kvorum ctl nodes`.",
+                    "Refused a link to node {to}: node {} has its address now.",
                     identity.node
                 );
                 return Some((REFUSED_NODE, text));

@@ -9,7 +9,7 @@ use kvorum_server::control::client::get;
 use crate::support::nodes::{
     Node, cluster, cluster_with, primary, primary_among, wait_for_one_state,
 };
-use crate::support::process::{TempDir, succeeds, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::support::retry::eventually_idempotent;
 
@@ -24,7 +24,7 @@ fn write(node: &Node, count: usize, bytes: usize) {
 }
 
 /// Flips a bit in the middle of what is written of a file.
-fn flip_a_bit(path: &Path) {
+pub(super) fn flip_a_bit(path: &Path) {
     let bytes = fs::read(path).expect("a file");
     let used = bytes
         .iter()
@@ -43,7 +43,7 @@ fn flip_at(path: &Path, at: u64) {
 }
 
 /// Finished files only: a kill can leave a `.tmp` file, which the next start removes unread.
-fn files_in(dir: &Path, prefix: &str) -> Vec<PathBuf> {
+pub(super) fn files_in(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = fs::read_dir(dir)
         .expect("a directory")
         .map(|entry| entry.expect("an entry").path())
@@ -63,7 +63,7 @@ fn follower(nodes: &[Node]) -> usize {
 }
 
 /// What it had promised may be among what cannot be read. Nobody may count on it again, and everybody is
-/// told so; whoever has intact logs goes on.
+/// told so. It keeps its files until those with intact logs are a majority.
 #[test]
 #[ignore = "takes long"]
 fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
@@ -72,22 +72,24 @@ fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
     write(&nodes[primary(&nodes)], 200, 100);
     wait_for_one_state(&nodes);
     let damaged = follower(&nodes);
+    let (away, left) = ((damaged + 1) % 3, (damaged + 2) % 3);
     nodes[damaged].kill();
+    nodes[away].kill();
     let segments = files_in(&nodes[damaged].dir.join("lane-0"), "wal-");
     flip_a_bit(&segments[0]);
     for _ in 0..2 {
         nodes[damaged].restart();
         let status = wait_for("its judgement", || {
-            nodes[damaged]
-                .status()
-                .filter(|status| status.status.is_some())
+            let status = nodes[damaged].status()?;
+            status.status.as_ref()?.waiting.as_ref()?;
+            Some(status)
         });
         let reason = status.reason.expect("it is not ready");
         assert!(
             reason.contains("out of service") && reason.contains("damaged"),
             "{reason}"
         );
-        let advice = "move the whole directory aside and replace";
+        let advice = "Its files may be needed";
         wait_for(advice, || nodes[damaged].said().find(advice));
         match ask(nodes[damaged].port, &["GET", "key-0"]).expect("a reply") {
             Reply::Error(text) => {
@@ -96,35 +98,22 @@ fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
             reply => panic!("{reply:?} of a node that has lost its promises"),
         }
         let name = "lost data that it had acknowledged";
-        wait_for("another node to be told", || {
-            nodes
-                .iter()
-                .any(|node| node.said().contains(name))
-                .then_some(())
-        });
-        let leading = primary_among(&nodes, |node| node != damaged);
-        assert_eq!(
-            ask(nodes[leading].port, &["SET", "after", "1"]).expect("a reply"),
-            ok()
-        );
+        wait_for("another node to be told", || nodes[left].said().find(name));
         nodes[damaged].signal("-TERM");
         assert!(nodes[damaged].end().success());
     }
 
-    // Two intact nodes of three are a majority; one and a lost one are none.
+    // One intact node and a lost one are no majority.
     nodes[damaged].restart();
-    let leading = primary_among(&nodes, |node| node != damaged);
-    let other = (0..3)
-        .find(|node| ![leading, damaged].contains(node))
-        .expect("a third");
-    nodes[other].kill();
-    let reply = ask(nodes[leading].port, &["SET", "alone", "1"]).expect("a reply");
+    let mut client = Client::connect_with_timeout(nodes[left].port, TIMEOUT).expect("connected");
+    let reply = client.query(&["SET", "alone", "1"]).expect("a reply");
     assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
-    nodes[other].restart();
+    nodes[away].restart();
     assert_eq!(
-        eventually_idempotent(nodes[other].port, &["SET", "together", "1"]),
+        eventually_idempotent(nodes[away].port, &["SET", "together", "1"]),
         ok()
     );
+    wait_for_one_state(&nodes);
 }
 
 /// Whether this process of the node was elected, if it leads still or not.

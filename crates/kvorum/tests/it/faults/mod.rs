@@ -11,4 +11,5 @@ mod panics;
 mod partitions;
 mod pauses;
 mod recovery;
+mod replacement;
 mod shutdown;

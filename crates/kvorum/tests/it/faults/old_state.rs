@@ -11,22 +11,22 @@ use crate::support::process::{TempDir, kvorum, refused, succeeds, wait_for};
 use crate::support::resp::{Reply, ask, ok};
 use crate::support::retry::{eventually, eventually_idempotent};
 
-fn started(dir: &TempDir, nodes: u16) -> Vec<Node> {
+pub(super) fn started(dir: &TempDir, nodes: u16) -> Vec<Node> {
     cluster_of(dir, nodes, nodes, |_| Vec::new(), &[])
 }
 
-fn write(node: &Node, keys: std::ops::Range<usize>) {
+pub(super) fn write(node: &Node, keys: std::ops::Range<usize>) {
     for key in keys {
         let args = ["SET", &format!("key-{key}"), &"v".repeat(100)];
         assert_eq!(eventually_idempotent(node.redis_port(), &args), ok());
     }
 }
 
-fn keys_at(node: &Node) -> Reply {
+pub(super) fn keys_at(node: &Node) -> Reply {
     eventually(node.redis_port(), &["DBSIZE"])
 }
 
-fn stop(node: &mut Node) {
+pub(super) fn stop(node: &mut Node) {
     node.signal("-TERM");
     assert!(node.end().success());
 }
@@ -73,7 +73,7 @@ fn passes_check(node: &Node) -> bool {
     check.unwrap().status.success()
 }
 
-fn recover_from(node: &Node, id: &str) -> String {
+pub(super) fn recover_from(node: &Node, id: &str) -> String {
     let access = [
         "--cluster",
         &node.http(),
@@ -119,6 +119,35 @@ fn an_old_directory_is_out_of_service_until_the_current_one_is_back() {
     copy(&current, &nodes[1].dir);
     nodes[1].restart();
     wait_for_status(&nodes[0].http(), &[ALL_WELL]);
+    assert_eq!(keys_at(&nodes[1]), Reply::Integer(310));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn an_old_directory_is_replaced_only_by_an_order() {
+    let dir = TempDir::new();
+    let mut nodes = started(&dir, 3);
+    stop(&mut nodes[1]);
+    copy(&nodes[1].dir, &old_of(&nodes[1]));
+    nodes[1].restart();
+    wait_for_status(&nodes[0].http(), &[ALL_WELL]);
+    write(&nodes[0], 0..310);
+    stop(&mut nodes[1]);
+    copy(&old_of(&nodes[1]), &nodes[1].dir);
+    nodes[1].restart();
+    let http = nodes[0].http();
+    wait_for_status(&http, &["Only an operator", "nodes replace 2"]);
+    succeeds(&[
+        "ctl",
+        "--cluster",
+        &http,
+        "nodes",
+        "can-stop",
+        "2",
+        "--wait=2m",
+    ]);
+    succeeds(&["ctl", "--cluster", &http, "nodes", "replace", "2"]);
+    wait_for_status(&http, &["3 nodes", ALL_WELL, "has replaced node 2"]);
     assert_eq!(keys_at(&nodes[1]), Reply::Integer(310));
 }
 

@@ -242,6 +242,8 @@ fn an_empty_node_is_a_spare_unless_it_stands_in_for_a_lost_one() {
     });
     assert!(!passes(&node, "/readyz"));
     node.kill();
+    // Otherwise the cluster would soon remove the lost node.
+    crate::topology::moves::orders(&nodes, &["nodes", "drain", "4"]);
     fs::remove_dir_all(&node.dir).expect("removed");
     node.restart();
     wait_for("the cluster's layout", || {

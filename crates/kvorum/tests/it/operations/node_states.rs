@@ -140,13 +140,11 @@ fn a_new_node_at_the_address_of_a_dead_one_is_another_node() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     nodes[1].kill();
+    // The cluster leaves the removal of a drained node to the operator.
+    wait_for_ctl(&nodes[0].http(), &["nodes", "drain", "2"], &["done"]);
     let new = joins(&dir, nodes[1].port, &nodes[0]);
     let (http, pid) = (new.http(), new.pid());
-    let old = format!("node 2  http {http}  DOWN");
-    wait_for_status(
-        &http,
-        &["node 2 is DOWN", &old, "node 4 has its address now"],
-    );
+    wait_for_status(&http, &["node 4 has its address now"]);
     let list = orders(&nodes, &["nodes", "list"]);
     let is_down = |node: &str| {
         list.lines()
@@ -157,7 +155,6 @@ fn a_new_node_at_the_address_of_a_dead_one_is_another_node() {
         &new,
         "Refused a link to node 2: node 4 has its address now.",
     );
-    orders(&nodes, &["nodes", "drain", "2"]);
     let old = format!("node 2  http {http}  drained  DOWN");
     wait_for_status(&http, &[&old, &format!("pid {pid}  ready")]);
     remove(&http, 2);

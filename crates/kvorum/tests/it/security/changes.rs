@@ -74,9 +74,10 @@ fn changes_need_an_administrator() {
     ] {
         assert_demands_login(&mut ctl(port, words));
     }
-    for path in "cluster issuer join announce paused pardon recover-manager secret init/prepare \
+    for path in
+        "cluster issuer join announce paused pardon recover-manager replace secret init/prepare \
         init/secret init/commit"
-        .split(' ')
+            .split(' ')
     {
         let answer = post::<Value>(
             &http(port),

@@ -481,6 +481,9 @@ pub struct NodeInfo {
     pub node: u64,
     /// The node's state: `in`, `draining`, `dead` or `damaged`.
     pub state: String,
+    /// True if an operator has drained the node, whatever its state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub draining: bool,
     pub client: String,
     pub http: String,
     /// The number of shard replicas on the node. A replica of the shard manager does not count.
@@ -625,6 +628,7 @@ fn node_info(id: NodeId, node: &cluster::Node, shares: &Shares) -> NodeInfo {
     NodeInfo {
         node: id.get(),
         state: node.state().to_string(),
+        draining: node.draining,
         client: node.addresses.client.to_string(),
         http: node.addresses.http.to_string(),
         zone: node.addresses.zone().map(str::to_owned),

@@ -17,7 +17,8 @@ use serde::Serialize;
 use super::ports::{STATUS_PATH, find_node};
 use crate::control::client::{Error, get_soon};
 use crate::control::cluster::{ClusterLayout, NodeInfo};
-use crate::control::overview::address_taken;
+use crate::control::health::Facts;
+use crate::control::overview::{RouterView, address_taken};
 use crate::control::status::ranges::RangeInfo;
 use crate::control::status::{GroupStatus, NodeStatus, ProcessStatus, last_contact};
 
@@ -436,6 +437,24 @@ impl Survey {
             logical_bytes: newest().map(|replica| replica.logical_bytes).sum(),
             ordered: ordered.into_iter().collect(),
         }
+    }
+}
+
+/// Returns the facts by which the health of the surveyed cluster is judged.
+#[must_use]
+pub fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
+    let members = survey.members.iter().map(|(node, member)| {
+        let error = member.error.as_deref().unwrap_or_default();
+        (*node, member.status.as_ref().ok_or(error))
+    });
+    let copies = survey.outsiders.iter().filter(|other| survey.is_own(other));
+    Facts {
+        now_ms: kvorum_transfer::units::now_ms() as u64,
+        layout: survey.layout.as_ref(),
+        members: members.collect(),
+        running_twice: copies.filter_map(|other| other.node).collect(),
+        routers,
+        ..Facts::default()
     }
 }
 

@@ -43,6 +43,7 @@ const MAKE_ROOM: &str = "Add nodes, delete keys, or raise the limit with CONFIG 
 const FREE_SPACE: &str = "Delete keys, or free space on the disk.";
 const AWAIT_REPLICA: &str =
     "Stop no other node. If the replica is not catching up, check its disk and network.";
+const AWAIT_REPLACEMENT: &str = "Keep its files. It replaces itself, or says what it waits for.";
 const RENEW: &str = "Replace the certificate's files. No restart is needed.";
 
 kinds! {
@@ -52,7 +53,7 @@ kinds! {
     RunningTwice, "running_twice", Critical, "Stop the process whose directory is a copy.";
     DiskFull, "disk_full", Critical, FREE_SPACE;
     MemoryFull, "memory_full", Critical, MAKE_ROOM;
-    NodeDamaged, "node_damaged", Critical, "Replace the node.";
+    NodeDamaged, "node_damaged", Critical, AWAIT_REPLACEMENT;
     FilesMissing, "files_missing", Critical, "Take a backup now, and then replace the node.";
     CertificateExpired, "certificate_expired", Critical, RENEW;
     NodeDown, "node_down", Warning, "Start or replace the node.";

@@ -22,7 +22,14 @@ impl Facts<'_> {
                 && !votes(node)
                 && known(node).is_some_and(|known| known.state == "draining")
         };
-        let damage = |node| self.status(node)?.lost.clone();
+        let damage = |node| {
+            let status = self.status(node)?;
+            let lost = status.lost.as_ref()?;
+            Some(match &status.waiting {
+                Some(waiting) => format!("{lost}. It has not replaced itself. {}", waiting.reason),
+                None => lost.clone(),
+            })
+        };
         let not_ready = |node| {
             let process = self.process(node).filter(|process| !process.ready)?;
             let is_explained = outage.is_some()
@@ -166,7 +173,10 @@ impl Facts<'_> {
 
     /// Names the groups that match `is_meant`, as in "shards 1, 2 and the shard manager"; `None` if none
     /// does.
-    fn groups_where(&self, is_meant: impl Fn(u64, &[&GroupStatus]) -> bool) -> Option<String> {
+    pub(super) fn groups_where(
+        &self,
+        is_meant: impl Fn(u64, &[&GroupStatus]) -> bool,
+    ) -> Option<String> {
         let mut groups = self.needed_groups();
         groups.retain(|id, replicas| is_meant(*id, replicas));
         match Vec::from_iter(groups.into_keys()).as_slice() {

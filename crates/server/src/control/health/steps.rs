@@ -1,4 +1,4 @@
-//! The shell commands with which an operator starts, adds or replaces a node.
+//! The shell commands with which an operator starts, adds or replaces a node, or gets data back.
 //!
 //! A node does not know the directory or the flags of another node. `kvorum up` does, and passes the commands
 //! of all its processes to each node. For other nodes, the command has a placeholder.
@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 use super::{Facts, Fault, Kind};
+use crate::control::overview::EMPTIED;
 
 /// The variable in which `kvorum up` passes a JSON object with a start command for each HTTP address.
 pub const START_COMMANDS: &str = "KVORUM_START_COMMANDS";
@@ -33,10 +34,23 @@ impl Facts<'_> {
         let nodes = &fault.nodes;
         match fault.kind {
             Kind::NodeDown => {
-                let starts = nodes.iter().filter_map(|node| self.start_node(*node));
-                starts.chain(self.replace(nodes)).collect()
+                let (gone, emptied): (Vec<u64>, Vec<u64>) = (nodes.iter())
+                    .filter(|node| !self.has_successor(**node))
+                    .partition(|node| self.may_return(**node));
+                let starts = gone.iter().filter_map(|node| self.start_node(*node));
+                let joins = emptied.iter().filter_map(|node| self.rejoin(*node));
+                let removals = nodes.iter().filter_map(|node| self.remove_displaced(*node));
+                (starts.chain(joins).chain(removals))
+                    .chain(self.retire(&gone))
+                    .collect()
             }
-            Kind::NodeDamaged | Kind::FilesMissing => self.replace(nodes),
+            Kind::NodeDamaged | Kind::FilesMissing => {
+                let orders = nodes
+                    .iter()
+                    .filter_map(|node| self.replace(*node, fault.kind));
+                orders.collect()
+            }
+            Kind::NoPrimary => Vec::from_iter(self.last_resort()),
             Kind::TooFewReplicas => Vec::from_iter(self.join("Add a node", &[])),
             Kind::RouterNotReady => {
                 let silent = self.routers.iter().filter(|router| router.port == 0);
@@ -69,13 +83,12 @@ impl Facts<'_> {
         }))
     }
 
-    /// Returns the HTTP address of a node that answers, and is not one of `faulty`.
+    /// Returns the HTTP address of a node that answers, and is not one of `faulty`. Prefers one in service.
     fn entrance(&self, faulty: &[u64]) -> Option<&str> {
-        let mut sound = self
-            .members
-            .iter()
-            .filter(|(node, _)| !faulty.contains(node));
-        sound.find_map(|(_, process)| Some(&*process.ok()?.addresses.http))
+        let others = self.members.keys().filter(|node| !faulty.contains(node));
+        let answering = others.filter_map(|node| Some((*node, self.process(*node)?)));
+        let (_, process) = answering.min_by_key(|(node, _)| self.is_out(*node))?;
+        Some(&process.addresses.http)
     }
 
     fn join(&self, text: &str, faulty: &[u64]) -> Option<Step> {
@@ -86,12 +99,106 @@ impl Facts<'_> {
         })
     }
 
-    /// Returns the steps that replace these nodes. There are none without a majority, which they need.
-    fn replace(&self, nodes: &[u64]) -> Vec<Step> {
-        let has_majority = self
-            .without_majority(|node| nodes.contains(&node))
-            .is_none();
-        let Some(http) = self.entrance(nodes).filter(|_| has_majority) else {
+    /// Returns true if another member answers at the node's address.
+    fn has_successor(&self, node: u64) -> bool {
+        let known = self.layout.and_then(|layout| layout.node(node));
+        let mut processes = self.members.values().flatten();
+        known.is_some_and(|known| processes.any(|other| other.addresses.http == known.http))
+    }
+
+    /// Returns true if the node is down, and may come back with its directory.
+    #[must_use]
+    pub fn may_return(&self, node: u64) -> bool {
+        let why = self.members.get(&node).and_then(|member| member.err());
+        why.is_some_and(|why| why != EMPTIED) && !self.has_successor(node)
+    }
+
+    /// Returns true if the node's replicas take no part in their groups.
+    fn is_out(&self, node: u64) -> bool {
+        self.process(node).is_none() || (self.status(node)).is_some_and(|it| it.lost.is_some())
+    }
+
+    fn rejoin(&self, node: u64) -> Option<Step> {
+        let (known, http) = (self.layout?.node(node)?, self.entrance(&[node])?);
+        Some(Step {
+            text: format!(
+                "Mount the directory of node {node}. If it is lost, the empty node needs --join"
+            ),
+            command: format!(
+                "kvorum node --listen {} --dir DIR --join {http}",
+                known.client
+            ),
+        })
+    }
+
+    /// Returns the removal of an empty node that has a successor, if the shard manager may leave that to the
+    /// operator.
+    fn remove_displaced(&self, node: u64) -> Option<Step> {
+        let (layout, http) = (self.layout?, self.entrance(&[node])?);
+        let known = layout.node(node).filter(|known| known.replicas == 0)?;
+        let stays = known.draining || !layout.recoveries.is_empty();
+        (stays && self.has_successor(node)).then(|| Step {
+            text: format!(
+                "Remove node {node}, if its files are not needed and will never run again"
+            ),
+            command: format!("kvorum ctl --cluster {http} nodes remove {node}"),
+        })
+    }
+
+    /// Returns the order to replace a node, if it waits for one and all groups can do without it.
+    fn replace(&self, node: u64, kind: Kind) -> Option<Step> {
+        let waiting = self.status(node)?.waiting.as_ref();
+        let needs_order =
+            kind == Kind::FilesMissing || waiting.is_some_and(|waiting| waiting.needs_order);
+        let is_unsafe = |other| {
+            self.is_out(other)
+                || self
+                    .status(other)
+                    .is_some_and(|it| it.missing_file.is_some())
+        };
+        let http = self.entrance(&[node])?;
+        (needs_order && self.without_majority(is_unsafe).is_none()).then(|| Step {
+            text: format!("Replace node {node}"),
+            command: format!("kvorum ctl --cluster {http} nodes replace {node}"),
+        })
+    }
+
+    /// Returns the recovery or the restore, if a majority is lost and no node can bring it back.
+    fn last_resort(&self) -> Option<Step> {
+        let is_final = |node: &u64| {
+            !self.may_return(*node)
+                && (self.process(*node)).is_none_or(|process| process.status.is_some())
+        };
+        let groups = self.without_majority(|node| self.is_out(node));
+        let lost = self.groups_where(|_, replicas| replicas.is_empty());
+        let http = self
+            .entrance(&[])
+            .filter(|_| self.members.keys().all(is_final))?;
+        Some(match lost {
+            Some(lost) => Step {
+                text: format!(
+                    "No node can read a replica of {lost}. Keep all directories, make a new cluster with \
+                     new ones, and restore a backup there"
+                ),
+                command: "kvorum ctl --cluster NEW_CLUSTER restore --from BACKUPS".to_owned(),
+            },
+            None => Step {
+                text: format!(
+                    "Too few replicas of {} are left. See what a recovery keeps",
+                    groups?
+                ),
+                command: format!("kvorum ctl --cluster {http} recover"),
+            },
+        })
+    }
+
+    /// Returns the steps that replace nodes that are down. There are none without a majority.
+    fn retire(&self, nodes: &[u64]) -> Vec<Step> {
+        let has_majority = self.without_majority(|node| self.is_out(node)).is_none();
+        let Some(http) = self
+            .entrance(nodes)
+            .filter(|_| has_majority && !nodes.is_empty())
+        else {
             return Vec::new();
         };
         let ctl = |verb: &str, text: &str| {

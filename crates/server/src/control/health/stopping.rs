@@ -4,6 +4,8 @@
 //! applied all entries committed at an earlier poll. A replica whose progress is unknown does not count.
 
 use kvorum_base::words::counted;
+use kvorum_base::{GroupId, NodeId};
+use kvorum_node::replacement::Group;
 
 use super::service::leader;
 use super::{Facts, SILENT_MS, group_name, named};
@@ -62,6 +64,25 @@ impl Facts<'_> {
                 })
             });
         repairing.chain(obstacles).collect()
+    }
+
+    /// Returns each group with its voters that are up to date. `earlier` holds the previous poll's facts.
+    pub(crate) fn voters_up_to_date(&self, earlier: &Facts<'_>) -> Vec<Group> {
+        let before = earlier.needed_groups();
+        let group = |(id, replicas): (u64, Vec<&GroupStatus>)| {
+            let then = before.get(&id).and_then(|replicas| leader(replicas));
+            let steady = (leader(&replicas).zip(then)).filter(|(now, then)| now.term == then.term);
+            let up_to_date = steady.into_iter().flat_map(|(primary, then)| {
+                let voters = primary.voters.iter().copied();
+                voters.filter(move |voter| self.check_voter(*voter, primary, then.commit).is_ok())
+            });
+            Group {
+                id: GroupId(id),
+                voters: steady.map_or(0, |(primary, _)| primary.voters.len()),
+                up_to_date: up_to_date.map(NodeId).collect(),
+            }
+        };
+        self.needed_groups().into_iter().map(group).collect()
     }
 
     /// Checks that the node's replica works and has reached `commit`. Errors are phrases like "is paused".

@@ -33,6 +33,7 @@ use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::membership::announce::{self, Announcement};
 use crate::control::membership::init::{Commit, Prepare};
 use crate::control::membership::join::Join;
+use crate::control::membership::replace::{self, Replace};
 use crate::control::status::vitals;
 use crate::credentials::{CHALLENGE, Caller, check_login, login_of, proves_secret, users};
 use crate::identity::{Plan, split_address};
@@ -85,6 +86,7 @@ fn router(shared: Arc<ControlState>) -> Router {
         .route(recover::PARDON_PATH, post(pardon))
         .route(paused::PATH, post(decide_paused))
         .route(announce::PATH, post(announce))
+        .route(replace::PATH, post(replace_node))
         .route(secret::PATH, post(change_secret))
         .route("/api/v1/init", get(init_state))
         .route("/api/v1/admin/init/prepare", post(prepare))
@@ -158,9 +160,7 @@ fn readiness_by(
 ) -> Result<(), String> {
     shared.check_member()?;
     match (shared.phase(), shared.published()) {
-        (Phase::Uninitialised, _) => {
-            Err("this node is new: create a cluster with `kvorum ctl init`".to_owned())
-        }
+        (Phase::Uninitialised, _) => Err(shared.why_new()),
         (Phase::Prepared(_), _) => {
             Err("this node is half initialised: run the same `kvorum ctl init` again".to_owned())
         }
@@ -328,6 +328,10 @@ async fn decide_paused(
 
 async fn announce(State(shared): App, Admitted { what, .. }: Admitted<Announcement>) -> Response {
     answer(shared.note_announced(&what).await)
+}
+
+async fn replace_node(State(shared): App, Admitted { what, .. }: Admitted<Replace>) -> Response {
+    answer(shared.replace(what.node).await)
 }
 
 async fn change_secret(

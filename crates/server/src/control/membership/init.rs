@@ -25,6 +25,9 @@ pub struct InitState {
     pub addresses: Advertised,
     /// True if the operator started the node with the cluster's secret.
     pub has_secret: bool,
+    /// True if the node asks to join a cluster while it is new.
+    #[serde(default)]
+    pub joins: bool,
     /// The highest feature level of the node's binary; 0 for the previous release, which does not say.
     #[serde(default)]
     pub level_max: u16,
@@ -74,6 +77,7 @@ impl ControlState {
             state: state.to_owned(),
             addresses: self.settings.advertised.clone(),
             has_secret: self.settings.secret.is_some(),
+            joins: self.joins(),
             level_max: kvorum_node::LEVEL_MAX,
             node: manifest.as_ref().map(|manifest| manifest.node),
             plan: manifest.map(|manifest| manifest.plan),
@@ -105,6 +109,7 @@ impl ControlState {
             };
         }
         request.plan.check()?;
+        self.check_replaced(&request.plan)?;
         let member = request
             .plan
             .member(request.node)

@@ -20,22 +20,32 @@ use std::path::Path;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use kvorum_base::NodeId;
+use kvorum_base::{NodeId, Planted};
 use kvorum_manager::{Command, Reply};
 use kvorum_secret::random_id;
 use serde::{Deserialize, Serialize};
 
 use super::announce::capacity;
 use super::init::{Commit, InitState, Prepare};
+use super::marker::Record;
+use super::replace::Replaced;
 use crate::config::{Advertised, Settings};
 use crate::control::cluster::{Failure, unexpected};
 use crate::control::discovery::ports;
-use crate::control::{ControlState, Phase, client};
+use crate::control::http::auth::unix_ms;
+use crate::control::{ControlState, Phase, client, lock};
 use crate::disk::replace_file;
 use crate::identity::{Manifest, Plan, PlannedNode};
 
 /// The file that holds the data directory's random id until the node has joined and written its manifest.
 pub(crate) const NUMBER_FILE: &str = "JOINING";
+/// The advice for a node without an identity, which cannot know whether it once had one.
+pub const NEW_NODE: &str = "to add a node to a cluster, or after the loss of its directory, start it with \
+    --join. Only if there is no cluster, make one with `kvorum ctl init`";
+/// The beginning of the reason why a node with `--join` is not ready.
+pub const CANNOT_JOIN: &str = "this node cannot join yet";
+/// What a node says of a node that is as new as itself.
+const NO_CLUSTER: &str = "belongs to no cluster yet";
 /// The pause between attempts to join.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long a restarting node waits to learn which cluster the `--join` nodes are in. They may all be down.
@@ -65,6 +75,9 @@ pub struct Joined {
     pub plan: Plan,
     /// The cluster's secret, for a node of the same machine that has none.
     pub secret: Option<String>,
+    /// The member whose address the new node has taken.
+    #[serde(default)]
+    pub displaces: Option<u64>,
 }
 
 impl ControlState {
@@ -108,10 +121,13 @@ impl ControlState {
             Reply::Refused(refusal) => return Err(format!("refused: {refusal}").into()),
             other => return Err(unexpected(&other)),
         };
-        let mut plan = manifest.plan.clone();
+        let (mut plan, mut displaces) = (manifest.plan.clone(), None);
         if let Some(state) = self.cluster() {
             for (id, known) in state.nodes() {
                 let addresses = Advertised::from_cluster(&known.addresses);
+                if *id != node && !known.draining && addresses.peer == join.addresses.peer {
+                    displaces = Some(id.get());
+                }
                 add(&mut plan, *id, known.directory, addresses);
             }
         }
@@ -119,6 +135,7 @@ impl ControlState {
         Ok(Joined {
             node: node.get(),
             plan,
+            displaces,
             secret: self
                 .secrets()
                 .filter(|_| join.needs_secret)
@@ -126,14 +143,49 @@ impl ControlState {
         })
     }
 
-    /// Sends join requests to `nodes` until one succeeds, then starts as a member. Stops asking when
-    /// `kvorum ctl init` makes this node part of a new cluster.
+    /// Returns true if this node asks to join a cluster while it is new.
+    pub(crate) fn joins(&self) -> bool {
+        !self.settings.join.is_empty() || lock(&self.replacement).joining.is_some()
+    }
+
+    /// Returns why a node that belongs to no cluster is not ready.
+    pub(crate) fn why_new(&self) -> String {
+        match lock(&self.join_failure).as_ref() {
+            Some(errors) => format!("{CANNOT_JOIN}: {errors}"),
+            None => format!("this node is new: {NEW_NODE}"),
+        }
+    }
+
+    /// Fails if this directory replaces a node of another cluster than that of `plan`.
+    pub(super) fn check_replaced(&self, plan: &Plan) -> Result<(), String> {
+        match &lock(&self.replacement).joining {
+            Some(Record { marker, .. })
+                if !marker.admits(plan.outward_id(), Planted::default()) =>
+            {
+                Err(format!(
+                    "this node replaces one of cluster {:016x}, not of {}",
+                    marker.cluster,
+                    plan.cluster_name()
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends join requests until one succeeds, then starts as a member. Stops asking when `kvorum ctl init`
+    /// makes this node part of a new cluster.
     ///
     /// # Errors
     /// If the directory cannot be written, or the reply is invalid.
-    pub fn join(&self, nodes: &[String]) -> Result<(), String> {
-        let directory = directory_number(&self.dir)
-            .map_err(|error| format!("cannot write to {}: {error}", self.dir.display()))?;
+    pub fn join(&self) -> Result<(), String> {
+        let (record, mut nodes) = (
+            lock(&self.replacement).joining.clone(),
+            self.settings.join.clone(),
+        );
+        nodes.extend(record.iter().flat_map(|record| record.peers.clone()));
+        let directory =
+            directory_number(&self.dir, record.map(|record| record.marker.directory))
+                .map_err(|error| format!("cannot write to {}: {error}", self.dir.display()))?;
         let join = Join {
             directory,
             addresses: self.settings.advertised.clone(),
@@ -142,10 +194,11 @@ impl ControlState {
             is_open: is_open(),
             level_max: kvorum_node::LEVEL_MAX.into(),
         };
+        *lock(&self.join_failure) = Some("no node has answered".to_owned());
         let mut said = String::new();
         let joined = loop {
             let ask = |node: &str| self.request_join(node, &join);
-            match client::query_any(&each_address(nodes), ask).map_err(String::from) {
+            match client::query_any(&each_address(&nodes), ask).map_err(String::from) {
                 Ok(Some(joined)) => break joined,
                 Ok(None) => {
                     self.forget_number();
@@ -153,6 +206,8 @@ impl ControlState {
                 }
                 Err(errors) if errors != said => {
                     tracing::warn!("cannot join yet, retrying: {errors}");
+                    let are_all_new = errors.split("; ").all(|error| error.ends_with(NO_CLUSTER));
+                    *lock(&self.join_failure) = (!are_all_new).then(|| errors.clone());
                     said = errors;
                 }
                 Err(_) => {}
@@ -160,6 +215,11 @@ impl ControlState {
             std::thread::sleep(RETRY);
         };
         let cluster = joined.plan.cluster;
+        lock(&self.replacement).replaced = joined.displaces.map(|node| Replaced {
+            node,
+            at_ms: unix_ms(),
+            reason: "its directory was empty".to_owned(),
+        });
         self.prepare(Prepare {
             node: joined.node,
             plan: joined.plan,
@@ -176,11 +236,11 @@ impl ControlState {
     /// 2. No node starts before all founders are prepared.
     /// 3. So a node that is still new after that answer is no founder.
     fn request_join(&self, node: &str, join: &Join) -> Result<Option<Joined>, client::Error> {
-        let cluster = cluster_of(node);
+        let plan = plan_of(node);
         if !matches!(self.phase(), Phase::Uninitialised) {
             return Ok(None);
         }
-        cluster?;
+        self.check_replaced(&plan?)?;
         let (http, process) = ports::find_node(node)?;
         super::floor::check_peer(&process)?;
         let secret = self.settings.secret.as_ref();
@@ -222,7 +282,7 @@ pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<
     let (answer, answers) = channel();
     for node in settings.join.iter().cloned() {
         let answer = answer.clone();
-        let ask = move || cluster_of(&node).map(|cluster| answer.send((node, cluster)));
+        let ask = move || plan_of(&node).map(|plan| answer.send((node, plan.cluster_name())));
         std::thread::Builder::new()
             .spawn(ask)
             .map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -247,12 +307,12 @@ pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<
     verdict
 }
 
-/// Returns the name of the cluster in which the node at this HTTP address takes part.
-fn cluster_of(node: &str) -> Result<String, client::Error> {
+/// Returns the plan of the cluster in which the node at this HTTP address takes part.
+fn plan_of(node: &str) -> Result<Plan, client::Error> {
     let answer: InitState = client::get(&ports::find_node(node)?.0, "/api/v1/init")?;
     match answer.plan {
-        Some(plan) if answer.state == "started" => Ok(plan.cluster_name()),
-        _ => Err(format!("{node} belongs to no cluster yet (`kvorum ctl init` makes one)").into()),
+        Some(plan) if answer.state == "started" => Ok(plan),
+        _ => Err(format!("{node} {NO_CLUSTER}").into()),
     }
 }
 
@@ -294,12 +354,13 @@ fn drawn_number(dir: &Path) -> io::Result<Option<u64>> {
     }
 }
 
-/// Returns the random number that identifies the directory. Generates and stores it on first use.
-fn directory_number(dir: &Path) -> io::Result<u64> {
-    if let Some(number) = drawn_number(dir)?.filter(|number| *number != 0) {
+/// Returns the random number that identifies the directory. Generates and stores it on first use. A
+/// replacement has `chosen` its own, since a file that the old node has left would get the old id.
+fn directory_number(dir: &Path, chosen: Option<u64>) -> io::Result<u64> {
+    if let Some(number) = drawn_number(dir)?.filter(|number| *number != 0 && chosen.is_none()) {
         return Ok(number);
     }
-    let number = random_id();
+    let number = chosen.unwrap_or_else(random_id);
     replace_file(
         &dir.join(NUMBER_FILE),
         format!("{number:016x}\n").as_bytes(),
@@ -315,8 +376,12 @@ mod tests {
     #[test]
     fn a_directory_draws_its_number_once() {
         let (dir, other) = (TempDir::new("join"), TempDir::new("join"));
-        let number = directory_number(dir.path()).expect("written");
-        assert_eq!(directory_number(dir.path()).expect("read"), number);
-        assert_ne!(directory_number(other.path()).expect("written"), number);
+        let number = directory_number(dir.path(), None).expect("written");
+        assert_eq!(directory_number(dir.path(), None).expect("read"), number);
+        assert_eq!(directory_number(dir.path(), Some(7)).expect("written"), 7);
+        assert_ne!(
+            directory_number(other.path(), None).expect("written"),
+            number
+        );
     }
 }

@@ -5,5 +5,7 @@ pub(crate) mod copies;
 pub(crate) mod floor;
 pub mod init;
 pub mod join;
+pub(crate) mod marker;
 pub mod remembered;
+pub mod replace;
 pub(super) mod standing;

@@ -28,6 +28,9 @@ use crate::control::standby::Standby;
 use crate::control::status::ranges::RangeInfo;
 use crate::router::http::RouterReport;
 
+/// Why a node gives no status, if its directory is lost or not mounted.
+pub const EMPTIED: &str = "a node with an empty directory has its address now";
+
 /// Maximum characters shown of a router's reason for not being ready, which is untrusted text.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -382,9 +385,7 @@ pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
         Some(node) if by.cluster.as_deref() == cluster => {
             format!("node {node} has its address now")
         }
-        _ if by.cluster.is_none() => {
-            "a node with an empty directory has its address now".to_owned()
-        }
+        _ if by.cluster.is_none() => EMPTIED.to_owned(),
         _ => "another process answers at its address".to_owned(),
     }
 }

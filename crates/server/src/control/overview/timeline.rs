@@ -18,6 +18,7 @@ use crate::control::backups::Record;
 use crate::control::cluster::{ClusterLayout, ShardInfo};
 use crate::control::discovery::query::{Question, query_all};
 use crate::control::health::{group_name, named};
+use crate::control::membership::replace::Replaced;
 use crate::control::status::NodeStatus;
 use crate::control::{ControlState, http, lock};
 
@@ -104,7 +105,8 @@ impl Notes {
         self.silences.follow(at_ms, status, election_ms);
     }
 
-    pub(crate) fn follow_node(&mut self, now_ms: u64, status: &NodeStatus) {
+    /// Notes the start of this process, and the damage that it has found.
+    fn follow_process(&mut self, now_ms: u64, status: &NodeStatus) {
         if self.since_ms.is_none() {
             self.since_ms = Some(now_ms);
             self.note(
@@ -112,6 +114,15 @@ impl Notes {
                 Kind::Start,
                 format!("Node {} started.", status.node),
             );
+            if let Some(Replaced {
+                node,
+                at_ms,
+                reason,
+            }) = &status.replaced
+            {
+                let text = format!("Node {} replaced node {node}: {reason}.", status.node);
+                self.note(*at_ms, Kind::Damage, text);
+            }
         }
         let damaged_files = status.counters.get("damaged_files").copied().unwrap_or(0);
         if std::mem::replace(&mut self.damaged_files, damaged_files) < damaged_files
@@ -123,6 +134,10 @@ impl Notes {
                 format!("Node {}: {damage}.", status.node),
             );
         }
+    }
+
+    pub(crate) fn follow_node(&mut self, now_ms: u64, status: &NodeStatus) {
+        self.follow_process(now_ms, status);
         let mut terms = BTreeMap::new();
         for group in status.manager.iter().chain(&status.groups) {
             let (known, term) = (self.terms.get(&group.group).copied(), group.term);

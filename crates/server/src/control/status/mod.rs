@@ -9,6 +9,7 @@ pub(super) mod vitals;
 
 use std::collections::BTreeMap;
 
+use kvorum_base::NodeId;
 use kvorum_node::status::{Counters, Status};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,7 @@ use super::health::SILENT_MS;
 use crate::config::Advertised;
 use crate::control::backups::Backups;
 use crate::control::journal::Journal;
+use crate::control::membership::replace::{Replaced, Waiting};
 use crate::control::standby::Standby;
 use crate::sockets::TICK;
 use load::LoadStatus;
@@ -38,6 +40,18 @@ pub struct NodeStatus {
     pub uptime_ms: u64,
     /// Why the node is out of service, if it is. Shards can still be recovered from any replicas that it has.
     pub lost: Option<String>,
+    /// Why a node that is out of service has not replaced itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<Waiting>,
+    /// The node whose place this one has taken in the last day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Replaced>,
+    /// True if the node is out of service for outdated data. Not in the JSON.
+    #[serde(skip)]
+    pub is_suspended: bool,
+    /// The peers that have yet to show a log as long as they once reported. Not in the JSON.
+    #[serde(skip)]
+    pub unproven: Vec<NodeId>,
     /// True if the node is shutting down, and transfers its primaries.
     pub stopping: bool,
     /// Whether writes that add data are refused for lack of disk space.
@@ -203,6 +217,8 @@ impl From<&Status> for NodeStatus {
             incarnation: status.incarnation,
             uptime_ms: status.uptime_ms,
             lost: status.lost.clone(),
+            is_suspended: status.is_suspended,
+            unproven: status.unproven.clone(),
             stopping: status.stopping,
             disk_full: status.disk_full,
             disk_free_bytes: status.disk_free_bytes.unwrap_or(0),
