@@ -52,7 +52,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A disk lost data that its node had acknowledged.
-          description: Replace the node.
+          description: Keep its files. It replaces itself, or says what it waits for.
       - alert: KvorumFilesMissing
         expr: max by (job) (kvorum_fault{fault="files_missing"}) == 1
         for: 0s
@@ -239,6 +239,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A node has found a damaged file, and repairs it.
+          description: Check that node's disk, which may be dying.
+      - alert: KvorumNodeReplaced
+        expr: kvorum_replaced == 1
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: A damaged or emptied node has joined as a new node in the last day.
           description: Check that node's disk, which may be dying.
       - alert: KvorumUnknownOutcomes
         expr: >-

@@ -34,6 +34,8 @@ x-settings: &settings
   KVORUM_LISTEN: 0.0.0.0:7001
   KVORUM_PASSWORD: ${KVORUM_PASSWORD:?write it into .env, see the top of this file}
   KVORUM_SECRET_FILE: /run/secrets/cluster
+  # A node that has lost its volume joins again.
+  KVORUM_JOIN: node-1:7201,node-2:7201,node-3:7201
   # Other containers find a healthy node at node-1:7251, node-2:7251 and node-3:7251.
   KVORUM_SENTINEL_NAME: mymaster
   # Each node would take half of the machine.
