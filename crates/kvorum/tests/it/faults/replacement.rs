@@ -145,12 +145,35 @@ fn damaged_nodes_replace_themselves_after_a_recovery() {
     }
     wait_for_status(&http, &["NO PRIMARY", "2, 3 are DAMAGED"]);
     recover_from(&nodes[0], "1");
-    wait_for_status(&http, &["nodes remove 2", "nodes remove 3"]);
+    wait_for_status(&http, &["Remove node 2, if its", "Remove node 3, if its"]);
     assert!(nodes[1].dir.join("old-2/MANIFEST").exists());
     for node in ["2", "3"] {
         succeeds(&["ctl", "--cluster", &http, "nodes", "remove", node]);
     }
     wait_for_status(&http, &["3 nodes", ALL_WELL]);
+    assert_eq!(keys_at(&nodes[1]), Reply::Integer(100));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn an_order_replaces_a_running_node_that_has_lost_its_log() {
+    let dir = TempDir::new();
+    let nodes = started(&dir, 3);
+    let http = nodes[0].http();
+    write(&nodes[0], 0..100);
+    fs::remove_dir_all(nodes[1].dir.join("lane-0")).expect("removed");
+    wait_for_status(&http, &["node 2 is MISSING FILES", "nodes replace 2"]);
+    succeeds(&[
+        "ctl",
+        "--cluster",
+        &http,
+        "nodes",
+        "can-stop",
+        "2",
+        "--wait=2m",
+    ]);
+    succeeds(&["ctl", "--cluster", &http, "nodes", "replace", "2"]);
+    wait_until_healed(&http, 2, 4);
     assert_eq!(keys_at(&nodes[1]), Reply::Integer(100));
 }
 
