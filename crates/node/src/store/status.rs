@@ -41,10 +41,7 @@ impl Store {
             front,
             uptime_ms: self.env.now_tick * config.tick_ms,
             lost: self.lost.clone().or_else(|| self.why_suspended()),
-            is_suspended: match self.lost {
-                Some(_) => config.evidence.suspension.is_some(),
-                None => self.why_suspended().is_some(),
-            },
+            is_suspended: self.is_suspended(),
             unproven: peers.unproven(),
             stopping: self.stopping.is_some(),
             disk_full: self.is_disk_full(),

@@ -77,6 +77,14 @@ impl Store {
         }
     }
 
+    /// Returns whether any replica is suspended, or the node was when its log got damaged.
+    pub(super) fn is_suspended(&self) -> bool {
+        match self.lost {
+            Some(_) => self.env.config.evidence.suspension.is_some(),
+            None => self.why_suspended().is_some(),
+        }
+    }
+
     /// Returns the reason why some or all local replicas are suspended from Raft, if any are.
     pub(crate) fn why_suspended(&self) -> Option<String> {
         let witness = &self.shared.peers.witness;
