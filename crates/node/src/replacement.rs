@@ -61,7 +61,7 @@ pub struct Facts {
     pub groups: Vec<Group>,
     /// The peers that have not shown a log as long as they once reported to this node.
     pub unproven: Vec<NodeId>,
-    /// True if the node is suspended, or was when its log got damaged.
+    /// True if the node is suspended, or was when its log got damaged, or knows that a peer has lost writes.
     pub is_suspended: bool,
     /// True if an operator has ordered the replacement.
     pub is_ordered: bool,

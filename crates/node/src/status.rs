@@ -21,7 +21,7 @@ pub struct Status {
     pub uptime_ms: u64,
     /// The reason, if the node has lost acknowledged data and is permanently out of service.
     pub lost: Option<String>,
-    /// True if any replica is suspended for outdated data, or the node was when its log got damaged.
+    /// True if any replica is suspended for outdated data, or if a damaged node must wait as such a one.
     pub is_suspended: bool,
     /// The peers that have yet to show this process a log as long as they once reported.
     pub unproven: Vec<NodeId>,

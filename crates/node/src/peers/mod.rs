@@ -42,6 +42,8 @@ struct Peer {
     lost: bool,
     /// True if the peer's last report showed a log as long as its watermark, and no suspension.
     is_proven: bool,
+    /// True if any report of the peer has shown this process a log shorter than its watermark.
+    was_convicted: bool,
     /// True if a connection to the peer has broken since the last frame arrived from it.
     is_reset: bool,
     /// True if a frame was sent to the peer since the last round of keep-alive frames.
@@ -259,8 +261,14 @@ impl Peers {
         let is_convicted = self.witness.convicts(node, report);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.is_proven = !is_convicted && !report.is_suspended;
+            peer.was_convicted |= is_convicted;
         }
         is_convicted && !report.is_suspended
+    }
+
+    /// Returns a peer that has run without writes that it once reported to this node.
+    pub(crate) fn convicted(&self) -> Option<NodeId> {
+        (self.peers.iter()).find_map(|(node, peer)| peer.was_convicted.then_some(*node))
     }
 
     /// Returns the peers that have yet to show this process a log as long as their watermark.

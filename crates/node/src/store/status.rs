@@ -40,7 +40,7 @@ impl Store {
             port: front.port,
             front,
             uptime_ms: self.env.now_tick * config.tick_ms,
-            lost: self.lost.clone().or_else(|| self.why_suspended()),
+            lost: self.why_lost().or_else(|| self.why_suspended()),
             is_suspended: self.is_suspended(),
             unproven: peers.unproven(),
             stopping: self.stopping.is_some(),

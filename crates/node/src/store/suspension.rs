@@ -10,6 +10,18 @@ use crate::format::peer::PeerMessage;
 use crate::replacement::CHOOSE_A_SIDE;
 
 impl Store {
+    /// Returns why the node has no usable log. If a peer has lost writes too, these files may have the only
+    /// copy, even of a group that has since been rebuilt on other nodes.
+    pub(super) fn why_lost(&self) -> Option<String> {
+        let reason = self.lost.clone()?;
+        Some(match self.shared.peers.convicted() {
+            Some(node) => format!(
+                "{reason}, and it may have writes that node {node} has lost. {CHOOSE_A_SIDE}"
+            ),
+            None => reason,
+        })
+    }
+
     /// Checks a peer's report of how far logs are synced, which reveals a node whose disk has lost data.
     /// Returns false if the peer's messages must be ignored.
     pub(super) fn receive_report(
@@ -77,10 +89,13 @@ impl Store {
         }
     }
 
-    /// Returns whether any replica is suspended, or the node was when its log got damaged.
+    /// Returns whether any replica is suspended, or a node without a log must wait as such a one.
     pub(super) fn is_suspended(&self) -> bool {
         match self.lost {
-            Some(_) => self.env.config.evidence.suspension.is_some(),
+            Some(_) => {
+                self.env.config.evidence.suspension.is_some()
+                    || self.shared.peers.convicted().is_some()
+            }
             None => self.why_suspended().is_some(),
         }
     }

@@ -196,6 +196,8 @@ fn a_damaged_node_still_convicts_an_old_copy() {
         }
         assert_eq!(verdict(&unheard), format!("Unproven({:?})", NodeId(2)));
         assert!(ring.host(2).is_suspended());
+        // Whatever its groups look like by now.
+        assert_eq!(said, "Suspended");
         "waits, then 2 is suspended".to_owned()
     });
 }

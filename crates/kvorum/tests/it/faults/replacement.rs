@@ -99,6 +99,7 @@ fn an_emptied_node_joins_and_so_does_its_directory_if_it_returns() {
     wait_until_healed(&http, 2, 5);
     nodes[0].kill();
     assert_eq!(keys_at(&nodes[1]), Reply::Integer(110));
+    assert!(nodes[1].dir.join("old-2/MANIFEST").exists());
 }
 
 #[test]

@@ -40,7 +40,8 @@ impl Facts<'_> {
                 let starts = gone.iter().filter_map(|node| self.start_node(*node));
                 let joins = emptied.iter().filter_map(|node| self.rejoin(*node));
                 let removals = nodes.iter().filter_map(|node| self.remove_displaced(*node));
-                (starts.chain(joins).chain(removals))
+                let mounts = nodes.iter().filter_map(|node| self.bring_back(*node));
+                (starts.chain(mounts).chain(joins).chain(removals))
                     .chain(self.retire(&gone))
                     .collect()
             }
@@ -128,6 +129,17 @@ impl Facts<'_> {
                 "kvorum node --listen {} --dir DIR --join {http}",
                 known.client
             ),
+        })
+    }
+
+    /// Returns the start of a displaced node whose disk may only be unmounted, if a majority is missing.
+    fn bring_back(&self, node: u64) -> Option<Step> {
+        self.without_majority(|node| self.is_out(node))?;
+        Some(Step {
+            text: format!(
+                "If the directory of node {node} still exists, stop the new node at its address, and start it"
+            ),
+            ..self.start_node(node).filter(|_| self.has_successor(node))?
         })
     }
 

@@ -49,7 +49,7 @@ pub(crate) struct Record {
     pub(crate) at_ms: u64,
     /// What was wrong with the old node.
     pub(crate) reason: String,
-    /// The nodes whose files kvorum has moved aside here. It deletes no other folder.
+    /// The nodes whose files kvorum has moved aside here, and may delete. It deletes no other folder.
     pub(crate) kept: Vec<u64>,
 }
 
@@ -95,7 +95,9 @@ impl Record {
         let done = match step {
             Step::StoreMarker => {
                 let text = serde_json::to_vec_pretty(self);
-                replace_file(&path, &text.expect("a record can be written as JSON"))
+                let text = text.expect("a record can be written as JSON");
+                // The whole directory may have been deleted under the running node.
+                make_dir(dir).and_then(|()| replace_file(&path, &text))
             }
             Step::MoveFiles => self.move_files(dir),
             Step::Join => Ok(()),

@@ -225,7 +225,8 @@ impl ControlState {
         }
         let mut kept = last.ok().flatten().map_or_else(Vec::new, |last| last.kept);
         kept.retain(|old| old_folder(&self.dir, *old).exists());
-        kept.push(manifest.node);
+        // The peers of a removed node could not show it that they have all its writes.
+        kept.extend((listing != Listing::Succeeded).then_some(manifest.node));
         let missing = (status.missing_file.as_ref()).map(|path| format!("it has lost {path}"));
         let others = survey.members.values().map(|member| member.http.clone());
         let record = Record {
@@ -234,7 +235,7 @@ impl ControlState {
             peers: others.filter(|http| *http != named[0]).collect(),
             at_ms,
             reason: (status.lost.clone().or(missing))
-                .unwrap_or_else(|| "its directory has come back after its removal".to_owned()),
+                .unwrap_or_else(|| format!("its directory has come back after its removal. Delete {} once you miss no data", folder.display())),
             kept,
         };
         Ok(self.store_marker(&record)?)
@@ -303,11 +304,13 @@ pub(crate) fn start_anew() -> String {
     let name = arguments.next().unwrap_or_default();
     // After an upgrade of the package, this process's own file is gone.
     let program = std::env::current_exe().ok().filter(|path| path.exists());
-    let error = std::process::Command::new(program.unwrap_or_else(|| name.clone().into()))
-        .arg0(name)
-        .args(arguments)
-        // The marker has the secret, and `kvorum up` has deleted its file by now.
-        .env_remove("KVORUM_SECRET_FILE")
-        .exec();
+    let mut command = std::process::Command::new(program.unwrap_or_else(|| name.clone().into()));
+    // `kvorum up` has deleted its file by now, and the marker has the secret.
+    if std::env::var_os("KVORUM_SECRET_FILE")
+        .is_some_and(|file| !std::path::Path::new(&file).exists())
+    {
+        command.env_remove("KVORUM_SECRET_FILE");
+    }
+    let error = command.arg0(name).args(arguments).exec();
     format!("cannot restart as a new node ({error}): start this node again")
 }
