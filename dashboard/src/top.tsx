@@ -20,7 +20,7 @@ export function TopPage({ query }: { query: URLSearchParams }) {
     <>
       <section className="lead">
         <h1>Top keys</h1>
-        <p className="quiet">The whole cluster. Requests and the sizes of prefixes are estimated from samples.</p>
+        <p className="quiet">The whole cluster. Requests are estimated from samples.</p>
         {prefix !== "" && (
           <p>
             Only keys that begin with <span className="data">{prefix}</span> · <a href="#top">all keys</a>

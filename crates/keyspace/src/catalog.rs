@@ -65,7 +65,7 @@ pub const SWITCHING_ROW: &[u8] = b"bswitching";
 /// While this row exists, a backup is being restored. Its value names the backup.
 pub const RESTORING_ROW: &[u8] = b"srestoring";
 /// While this row exists, an import follows a Redis, and front ends refuse clients' writes. Its value is the
-/// pattern of the followed keys, which is always `*`.
+/// pattern of the followed keys, behind the sign of their database if there is only one.
 pub const FOLLOWING_ROW: &[u8] = b"bfollowing";
 /// Connections with this name may write despite [`FOLLOWING_ROW`], with the rights of [`RESTORER`].
 pub const IMPORTER: &str = "kvorum-import";

@@ -24,6 +24,9 @@ pub(crate) const TARGET: &str = "audit";
 
 const DENIALS_PER_SECOND_MAX: u32 = 100;
 
+/// The requests that change nothing: the token for an order that follows, and a job's progress.
+const NO_ORDERS: [&str; 2] = ["issuer", "job-reports"];
+
 /// The fields of an order that its line shows. Others may hold a secret, or a command with its values.
 const SHOWN_FIELDS: [&str; 12] = [
     "step",
@@ -86,8 +89,7 @@ pub(crate) async fn watch(request: Request, next: Next) -> Response {
     let has_login = name != b"default" || !password.is_empty();
     let has_proof = headers.contains_key(PROOF_HEADER);
     let order = (path.strip_prefix("/api/v1/admin/"))
-        // An issuer is only the token for an order that follows.
-        .filter(|order| request.method() == Method::POST && *order != "issuer");
+        .filter(|order| request.method() == Method::POST && !NO_ORDERS.contains(order));
     let Some(order) = order else {
         let response = next.run(request).await;
         if let Some(users) = users().filter(|users| has_login && !users.admits(&name, &password)) {
@@ -103,7 +105,7 @@ pub(crate) async fn watch(request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     // The server has read the body already, and has limited its size.
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let user = sender_of(&headers, &path, &body);
+    let (user, is_known) = sender_of(&headers, &path, &body);
     let mut begun = Begun(Some(line_of_order(&user, &address, order, &body)));
     let response = next.run(Request::from_parts(parts, Body::from(body))).await;
     // Tools log in only once they are asked to.
@@ -112,7 +114,8 @@ pub(crate) async fn watch(request: Request, next: Next) -> Response {
     if let Some(line) = &mut begun.0 {
         line.outcome = match response.status() {
             status if status.is_success() => AuditOutcome::Done,
-            status if is_denial(status) => AuditOutcome::Denied,
+            // A stranger's request for a path that does not exist must not escape the limit on denials.
+            status if is_denial(status) || !is_known => AuditOutcome::Denied,
             status if status.is_client_error() => AuditOutcome::Failed,
             _ => AuditOutcome::Unknown,
         };
@@ -124,20 +127,23 @@ fn is_denial(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }
 
-/// Returns who has sent an order. A right proof counts first, since nothing then checks a user's password.
-fn sender_of(headers: &HeaderMap, path: &str, body: &[u8]) -> Vec<u8> {
+/// Returns who claims to have sent an order, and whether that is true. A right proof counts first, since
+/// nothing then checks a user's password.
+fn sender_of(headers: &HeaderMap, path: &str, body: &[u8]) -> (Vec<u8>, bool) {
     let (name, password) = login_of(headers);
     let proof = headers
         .get(PROOF_HEADER)
         .and_then(|proof| proof.to_str().ok());
     let is_proved = auth::check(secrets().as_deref(), proof, path, body).is_ok();
-    match users() {
-        Some(users) if !is_proved && (proof.is_none() || users.admits(&name, &password)) => {
+    let is_admitted = users().is_some_and(|users| users.admits(&name, &password));
+    let user = match users() {
+        Some(users) if !is_proved && (proof.is_none() || is_admitted) => {
             users.audited_name(&name).to_vec()
         }
         _ if proof.is_some() => AuditLine::SECRET.to_vec(),
         _ => AuditLine::NO_LOGIN.to_vec(),
-    }
+    };
+    (user, is_proved || is_admitted)
 }
 
 fn line_of_order(user: &[u8], address: &str, order: &str, body: &[u8]) -> AuditLine {

@@ -36,6 +36,7 @@ const NAMED_MAX: usize = 3;
 
 pub(crate) const TOO_LONG: &str = "a value exceeds kvorum's size limit";
 
+#[derive(Clone)]
 pub struct Options {
     /// Client addresses of routers or nodes.
     pub to: Vec<String>,

@@ -42,15 +42,7 @@ pub(crate) fn written_names(
     if !changes_keys(spec) {
         return Vec::new();
     }
-    let is_wanted = |at: usize, name: &[u8]| {
-        let access = if at == 0 {
-            spec.first_access
-        } else {
-            spec.access
-        };
-        let is_source = !spec.first_access.is_empty() && access.contains(&"RO");
-        !is_source && is_meant(name)
-    };
+    let is_wanted = |at: usize, name: &[u8]| !spec.is_source(at) && is_meant(name);
     let mut logged = Vec::new();
     // Only the logged form of MOVE and COPY has the name of a target in another database.
     if spec.has(Traits::HIDES_TARGET) && resolve(spec, args, &mut logged).is_ok() {

@@ -262,6 +262,8 @@ impl Front {
         let call = spelled_out.as_ref().unwrap_or(call);
         if self.scripts.has_flushing
             && (call.spec.script.is_some() || matches!(call.spec.keys, Keys::Wrapped { .. }))
+            || call.spec.keys == Keys::Transaction
+                && !self.cx.clients[call.request_id.conn].is_link()
         {
             audited::begin_scripts(&mut self.cx, call);
         }

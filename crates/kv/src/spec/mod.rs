@@ -258,6 +258,17 @@ macro_rules! setters {
 }
 
 impl Spec {
+    /// Returns true if a write only reads its key at this index, as SUNIONSTORE does with its sources.
+    #[must_use]
+    pub fn is_source(&self, index: usize) -> bool {
+        let access = if index == 0 {
+            self.first_access
+        } else {
+            self.access
+        };
+        !self.first_access.is_empty() && access.contains(&"RO")
+    }
+
     /// Returns how a keyless command is fanned out over shards, derived from its command tips.
     #[must_use]
     pub fn spread(&self) -> Spread {

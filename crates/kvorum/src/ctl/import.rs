@@ -159,9 +159,8 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         all_databases: options.all_databases,
         ef_runtime: options.ef_runtime.clone(),
     };
-    let copy = |run: &dyn Fn() -> kvorum_transfer::Result<Report>| match options.allow_eviction {
-        true => run(),
-        false => import::counting_evictions(&order, run),
+    let copy = |run: &dyn Fn() -> kvorum_transfer::Result<Report>| {
+        watching_evictions(options, &order, run)
     };
     let report = match from {
         Origin::Server(from) if options.follow => follow(named, from, options, order)?,
@@ -238,9 +237,22 @@ fn follow(
             }
         }
     };
-    let report = follow::run(order, &connector_of(named, &options.login), &mut tell);
+    let target = order.options.clone();
+    let run = || follow::run(order, &connector_of(named, &options.login), &mut tell);
+    let report = watching_evictions(options, &target, run);
     show(Event::Ended);
     Ok(report?)
+}
+
+fn watching_evictions(
+    options: &Options,
+    order: &import::Options,
+    run: impl FnOnce() -> kvorum_transfer::Result<Report>,
+) -> kvorum_transfer::Result<Report> {
+    match options.allow_eviction {
+        true => run(),
+        false => import::counting_evictions(order, run),
+    }
 }
 
 fn is_even(status: Status) -> bool {

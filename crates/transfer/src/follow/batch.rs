@@ -251,7 +251,8 @@ impl Batch {
         if !names.iter().all(|name| self.scope.has_key(key_of(name)))
             || self.scope.pair.is_some() && destination(&command).is_some()
         {
-            return self.distrust(&names);
+            let written = (names.into_iter().enumerate()).filter(|(at, _)| !spec.is_source(*at));
+            return self.distrust(&Vec::from_iter(written.map(|(_, name)| name)));
         }
         self.is_concerned = true;
         self.track(&command, &names);
@@ -428,6 +429,10 @@ mod tests {
             (1, "FUNCTION FLUSH", false, None),
             (1, "FT.DROPINDEX app:i", false, None),
             (1, "RENAME other app:n", false, Some("app:n")),
+            (1, "SUNIONSTORE other app:n", false, None),
+            (1, "COPY app:n other", false, None),
+            (1, "SUNIONSTORE app:n other", false, Some("app:n")),
+            (1, "SMOVE app:n other m", false, Some("app:n")),
             (1, "DEL other app:n", false, Some("app:n")),
             (1, "MOVE app:n 4", false, Some("app:n")),
             (0, "COPY other app:n DB 1", false, Some("app:n")),

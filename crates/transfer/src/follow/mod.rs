@@ -110,6 +110,9 @@ pub fn run(
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
     let scope = Scope::of(&order);
+    if order.options.all_databases && scope.pair.is_some() {
+        return Err(failed!("--all-databases needs a URL without a database"));
+    }
     // The final comparison covers the same databases.
     order.options.all_databases = scope.pair.is_none();
     order.options.to_database = scope.pair.map(|(_, to)| to);

@@ -199,8 +199,8 @@ async fn command(link: &mut Link, command: &str) -> Result<String> {
         true => error,
         false => failed!(
             "{error}\n--follow needs PSYNC and REPLCONF, which hosted services often turn off. The other \
-             way: import without --follow, stop the writers, and import again with --replace --prune \
-             --all-databases"
+             way: import without --follow, stop the writers, and repeat that import with --replace \
+             --prune. Only if the whole cluster is a copy of this server, add --all-databases too"
         ),
     })
 }

@@ -192,6 +192,7 @@ fn orders_and_wrong_logins_over_http_are_logged() {
         Authorization: Basic ZGVmYXVsdDp3cm9uZw==\r\nContent-Length: 21\r\n\r\n{\"order\":\"rebalance\"}";
     for (start, wanted) in [
         ("GET /api/v1/login", "default, login, denied"),
+        ("POST /api/v1/admin/unheard", "default, ctl unheard, denied"),
         (
             "POST /api/v1/admin/cluster",
             "default, ctl rebalance, denied",
@@ -202,7 +203,15 @@ fn orders_and_wrong_logins_over_http_are_logged() {
                 (TcpStream::connect(&http).expect("connected"), String::new());
             write!(stream, "{start} HTTP/1.1\r\n{headers}").expect("sent");
             stream.read_to_string(&mut answer).expect("an answer");
-            assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
+            let status = if start.ends_with("unheard") {
+                "40"
+            } else {
+                "401"
+            };
+            assert!(
+                answer.starts_with(&format!("HTTP/1.1 {status}")),
+                "{answer}"
+            );
         });
     }
 }
