@@ -1,6 +1,8 @@
 //! Counts which slots *meet* (are used together) in cross-shard requests, so that they can be co-located.
 //!
-//! A request that stays in its shard is never seen. One that borrowed costs a counter for each of its slots.
+//! A request that stays in its shard is never seen. One that borrowed, or that waits for keys of several
+//! shards, costs a counter for each of its slots.
+//!
 //! Time is cut into windows, and the slots that one window used most are *busy* in the next. Only pairs of
 //! busy slots are counted, each with the request's busiest, so random keys seldom reach the table of pairs.
 //!
@@ -8,7 +10,7 @@
 //! of all that used either. Without the second condition one busy key would draw in every key that it is used
 //! with.
 //!
-//! Once a second the borrowing node reports to the shard manager's primary the pairs that met often, or
+//! Once a second the counting node reports to the shard manager's primary the pairs that met often, or
 //! between which large values travelled. Nodes count only once they see `BeginTogether` in the manager's
 //! state.
 
@@ -19,6 +21,7 @@ use kvorum_base::name::database_of;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{NodeId, Slot};
 use kvorum_kv::ranges::is_among;
+use kvorum_manager::limits::BUNDLE_SLOTS_MAX;
 use kvorum_manager::{MANAGER, Mode, Reason, ReportedState, State};
 
 use crate::env::Env;
@@ -71,9 +74,20 @@ impl CoAccess {
         slots: impl Iterator<Item = Slot>,
         copied_slot: Option<Slot>,
     ) {
-        if !self.take_slots(slots) {
-            return;
+        if self.take_slots(slots, MEETING_SLOTS_MAX) {
+            self.count_taken(copied_slot);
         }
+    }
+
+    /// Counts the keys of a blocked client. Its pops name only some of them, so they would meet only once the
+    /// shards are too busy to move them. A worker's list of queues is no bulk work, however long.
+    pub(crate) fn count_wait<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
+        if self.take_slots(slots_of(names, self.ordered), BUNDLE_SLOTS_MAX as usize) {
+            self.count_taken(None);
+        }
+    }
+
+    fn count_taken(&mut self, copied_slot: Option<Slot>) {
         self.uses.resize(usize::from(SLOT_COUNT), 0);
         for slot in &self.slots {
             self.uses[usize::from(slot.get())] += 1;
@@ -97,17 +111,17 @@ impl CoAccess {
     /// Notes a request that was refused for copying too much between shards. That alone is reason enough to
     /// move its slots onto one shard, where it could run.
     pub(crate) fn count_too_large<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
-        if self.take_slots(slots_of(names, self.ordered)) {
+        if self.take_slots(slots_of(names, self.ordered), MEETING_SLOTS_MAX) {
             self.count_large_copy(self.slots[0], LARGE_COPIES_MIN);
         }
     }
 
     /// Stores the distinct slots of a request. Returns false if it has too few or too many to be counted.
-    fn take_slots(&mut self, slots: impl Iterator<Item = Slot>) -> bool {
+    fn take_slots(&mut self, slots: impl Iterator<Item = Slot>, slots_max: usize) -> bool {
         self.slots.clear();
         for slot in slots.take_while(|_| self.is_on) {
             if !self.slots.contains(&slot) {
-                if self.slots.len() == MEETING_SLOTS_MAX {
+                if self.slots.len() == slots_max {
                     return false;
                 }
                 self.slots.push(slot);

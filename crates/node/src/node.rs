@@ -287,6 +287,9 @@ impl Node {
             let step = LongStep::Speculation(Box::new(run));
             effects.push(Effect::RunLongStep(Box::new(step)));
         }
+        for names in front.take_spread_waits() {
+            store.shared.co_access.count_wait(names);
+        }
         store.forward_published(front);
         store.seal(effects);
         let more_to_do = std::mem::take(&mut store.shared.out.more_to_do);

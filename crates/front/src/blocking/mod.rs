@@ -81,6 +81,8 @@ pub(crate) struct Blocking {
     /// The clients whose next attempt waits for the end of CLIENT PAUSE.
     paused: BTreeSet<ConnId>,
     shared: SharedTries,
+    /// On a node: the clients that have begun in this turn to wait for keys of several shards.
+    spread: Vec<ConnId>,
 }
 
 /// Returns the idle time from the CLAIM option of an XREADGROUP. Entries become claimable without waking
@@ -163,6 +165,8 @@ impl Blocking {
         self.clients.insert(conn, wait);
         if probes {
             self.divide(cx, conn);
+            let is_spread = self.clients[&conn].parts.len() > 1 && !cx.env.is_router();
+            self.spread.extend(is_spread.then_some(conn));
         }
         self.go_on(cx, conn);
         Ok(())
@@ -409,6 +413,11 @@ impl Blocking {
     fn is_over(&self, conn: ConnId) -> bool {
         let wait = self.clients.get(&conn);
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())
+    }
+
+    pub(crate) fn take_spread(&mut self) -> impl Iterator<Item = impl Iterator<Item = &[u8]>> {
+        let waits = (self.spread.drain(..)).filter_map(|conn| self.clients.get(&conn));
+        waits.map(Wait::keys)
     }
 
     pub(crate) fn request_of(&self, conn: ConnId) -> Option<(&'static Spec, Args<'_>)> {

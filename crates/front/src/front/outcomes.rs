@@ -87,6 +87,11 @@ impl Front {
         self.pipelines.take_long_speculations()
     }
 
+    /// Takes the keys of each client that has begun to wait in several shards since the last call.
+    pub fn take_spread_waits(&mut self) -> impl Iterator<Item = impl Iterator<Item = &[u8]>> {
+        self.blocking.take_spread()
+    }
+
     /// Returns true while another thread runs a long script or transaction outside the Raft log.
     #[must_use]
     pub fn has_long_speculations(&self) -> bool {

@@ -166,6 +166,25 @@ fn three_hundred_workers_get_each_job_once() {
 }
 
 #[test]
+fn the_queues_of_many_idle_workers_move_to_one_shard() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    let mut workers = Vec::from_iter((0..20).map(|_| connect(nodes[0].redis_port())));
+    wait_for("a bundle of all queues", || {
+        for _ in 0..40 {
+            for (number, worker) in workers.iter_mut().enumerate() {
+                send(worker, &format!("BRPOP {} 0.1", queues("queue:", number)));
+            }
+            for worker in &mut workers {
+                assert_eq!(receive(worker), "nil");
+            }
+        }
+        let bundles = orders(&nodes, &["together", "list"]);
+        bundles.contains("on: 40 of").then_some(())
+    });
+}
+
+#[test]
 fn long_queues_and_streams_do_not_travel() {
     const FILL: &str = "for i=1,1000 do redis.call('RPUSH',KEYS[1],i,ARGV[1]) \
         redis.call('XADD',KEYS[2],i,'f',i>3 and ARGV[1] or i) end \
