@@ -566,7 +566,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["publish"],
         "Reaches the subscribers of all nodes and routers. The reply counts them all; for a cluster \
-         client, those of its node. The message waits until the earlier requests of its connection are \
+         client, those of its port. The message waits until the earlier requests of its connection are \
          answered, and the reply until the subscribers' nodes have the message.",
     ),
     (
@@ -589,7 +589,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "pubsub|shardchannels",
             "pubsub|shardnumsub",
         ],
-        "Covers all nodes and routers that answer within a second; for a cluster client, its node.",
+        "Covers all nodes and routers that answer within a second; for a cluster client, its port.",
     ),
     (
         &["monitor"],
