@@ -589,7 +589,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "pubsub|shardchannels",
             "pubsub|shardnumsub",
         ],
-        "Covers all nodes and routers that answer within a second; for a cluster client, its port.",
+        "Covers all nodes and routers that answer within a second; for a cluster client, its node.",
     ),
     (
         &["monitor"],
