@@ -233,14 +233,13 @@ impl Front {
             return self.cx.clients.refuse(request_id, args, &text);
         }
         self.monitors.show_request(&mut self.cx, conn, spec, args);
-        let named = match named {
-            Ok(named) => named,
-            Err(refusal) => return self.cx.clients.refuse(request_id, args, refusal.text()),
-        };
-        let named = named.as_ref().map_or(args, ArgsBuf::as_args);
-        self.cx.clients.observe(request_id, spec, args, named);
+        if let Err(refusal) = &named {
+            return self.cx.clients.refuse(request_id, args, refusal.text());
+        }
+        self.cx.clients.observe(request_id, spec, args, qualified);
         self.cx.env.counters.routed_writes += u64::from(is_routed && spec.is_write());
-        let mut call = Call::new(request_id, mode, spec, named, self.cx.env.deadline_tick());
+        let deadline_tick = self.cx.env.deadline_tick();
+        let mut call = Call::new(request_id, mode, spec, qualified, deadline_tick);
         call.receipt = receipt;
         if let Err(cause) = self.prepare(&call, groups) {
             self.cx.clients.hold_call(&call, cause);

@@ -228,14 +228,17 @@ impl ControlState {
         // The peers of a removed node could not show it that they have all its writes.
         kept.extend((listing != Listing::Succeeded).then_some(manifest.node));
         let missing = (status.missing_file.as_ref()).map(|path| format!("it has lost {path}"));
+        let returned = format!(
+            "its directory has come back after its removal. Delete {} once you miss no data",
+            folder.display()
+        );
         let others = survey.members.values().map(|member| member.http.clone());
         let record = Record {
             marker,
             secret: secrets.current.to_hex(),
             peers: others.filter(|http| *http != named[0]).collect(),
             at_ms,
-            reason: (status.lost.clone().or(missing))
-                .unwrap_or_else(|| format!("its directory has come back after its removal. Delete {} once you miss no data", folder.display())),
+            reason: status.lost.clone().or(missing).unwrap_or(returned),
             kept,
         };
         Ok(self.store_marker(&record)?)
