@@ -185,9 +185,11 @@ fn a_damaged_node_still_convicts_an_old_copy() {
     stage(bugs::WITNESS_REPLACED, outcomes, async |ring| {
         go_on_without_the_witness(ring, 3).await;
         ring.enable(3, 2, false);
+        ring.enable(2, 3, false);
         damage(ring, 3).await;
         let unheard = facts(ring, 3).await;
         ring.enable(3, 2, true);
+        ring.enable(2, 3, true);
         ring.sent_within(3_000).await;
         let said = verdict(&facts(ring, 3).await);
         ring.accept_losses();
