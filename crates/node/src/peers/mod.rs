@@ -261,7 +261,8 @@ impl Peers {
         let is_convicted = self.witness.convicts(node, report);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.is_proven = !is_convicted && !report.is_suspended;
-            peer.was_convicted |= is_convicted;
+            // A damaged peer reports no log at all, and casts no vote.
+            peer.was_convicted |= is_convicted && report.found.max(report.own.position) > 0;
         }
         is_convicted && !report.is_suspended
     }
